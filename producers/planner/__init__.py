@@ -1,28 +1,35 @@
-"""The planner compares what a source wants with what the destination has, and saves the difference as a plan.
+"""The planner compares a source with Infrahub, and saves the differences as a plan.
 
-It never writes to the destination. Start with ``sync``, the entry point, which takes a ``request`` and returns a
-``result``. ``pipeline`` decides the plan, and ``run`` saves it. ``model`` has the types that the stages pass on, and
-``problems`` has the rows and links that they skip. ``decisions`` answers what waits, is proposed or was rejected.
-Each stage is a package:
+The planner never writes to Infrahub. Start reading with ``sync``, which is the entry point. Its input is defined in
+``request``, and its output in ``result``. The other main modules are:
 
-==============  ==============================================
+* ``pipeline`` runs the stages that compute the plan, and ``run`` saves the plan.
+* ``model`` defines the types that the stages pass to each other.
+* ``problems`` collects the rows and links that the stages skip.
+* ``decisions`` lists the earlier changes that await approval, are in a Proposed Change or were rejected.
+
+Each stage is a package that answers one question:
+
+==============  ==========================================================
 Stage           Question
-==============  ==============================================
-``extract``     What do the source and the destination have?
-``match``       Which node does each row describe?
-``ownership``   Which of its values may this source write?
-``writes``      Which of those differ, and are they valid?
-``deletes``     Which nodes go, and what shares their fate?
-``order``       In which order?
+==============  ==========================================================
+``extract``     What data do the source and Infrahub contain?
+``match``       Which Infrahub object does each source row describe?
+``ownership``   Which values is this source allowed to write?
+``writes``      Which values differ from Infrahub, and are they valid?
+``deletes``     Which objects are deleted, and what else does that affect?
+``order``       In which order must the operations run?
 ``report``      What happens to each object, and why?
-``triage``      What is applied now, held, or skipped?
+``triage``      Is each change applied now, held for approval, or skipped?
 ``authors``     Who made each change in the source?
-==============  ==============================================
+==============  ==========================================================
 
-The stages from ``ownership`` to ``order`` repeat until no further link or value has to be left out.
+The stages from ``ownership`` to ``order`` can find that a link or a value must be left out of the plan. These stages
+then run again, until nothing more has to be left out.
 
-Documents and reverts enter through ``declared_planner``. They know their nodes, so ``match.declared`` replaces the
-extraction of rows and their matching.
+Documents and reverts use ``declared_planner`` as their entry point. They have already identified their objects in
+Infrahub, so ``match.declared`` takes the place of extracting and matching rows.
 
-``docs/development/glossary.md`` has the terms that several stages share. A module defines any others that it uses.
+``docs/development/glossary.md`` defines the terms that several stages share. Other terms are defined in the module that
+uses them.
 """

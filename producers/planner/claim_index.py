@@ -1,11 +1,16 @@
-"""The claims that the ledger has recorded, indexed for the questions that the planning of one source asks.
+"""Index the ownership records of the ledger, so that the planner can query them quickly for one source.
 
-A source *claims* the objects that it maps, with their values and links. Of the sources that claim a field, one *owns*
-it. ``ledger.ownership`` has those rules, and ``ownership.claims`` computes what a plan changes about them.
+A *claim* is the ledger's record of the values and links that one source has given an object. Several sources can claim
+the same field, but only one source *owns* the field. ``ledger.ownership`` defines these rules. The planner's
+``ownership.claims`` computes how a plan changes the claims.
 
-A source can also have a claim on an object that it does not map: if a site's row lists a device, the source claims that
-device's ``site``. Such a claim has no identity. Neither has that of an ``update_only`` row. Only the sources that
-map an object are called its *claimants*.
+A source *maps* an object if the source has a row that could create the object. The claim then includes the object's
+identity, such as its name, and the source is called a *claimant* of the object.
+
+A source can also have a claim on an object without mapping it. Such a claim has no identity. For example:
+
+* The row of a site lists a device. The source then claims the ``site`` field of that device.
+* An ``update_only`` row adds values to an existing object.
 """
 
 from __future__ import annotations
@@ -28,11 +33,11 @@ from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef
 
 _CACHED_OBJECTS = 1_024
-"""Enough for the questions about one object and its peers. What a scan asks of every object belongs in the index."""
+"""Enough for queries about one object and its peers. Data that is needed for every object belongs in the index."""
 
 
 class _OtherFields(NamedTuple):
-    """The fields of a node that other sources claim, and those of them that they own."""
+    """The fields of a node that other sources claim, and the fields that other sources own."""
 
     claimed: tuple[str, ...]
     owned: tuple[str, ...]
@@ -41,24 +46,26 @@ class _OtherFields(NamedTuple):
 class ClaimIndex:
     """The recorded ownership of a destination, as one source sees it. Objects are given by node id.
 
-    The attributes cover the nodes that were read, and those on which this source has or had a claim. They can lack
-    others, such as the ports if the source maps only devices. The methods answer for every node.
+    The attributes cover the nodes that were read, and the nodes on which this source has or had a claim. Other nodes
+    may be missing, such as the ports if the source maps only devices. The methods work for every node.
 
     Attributes:
         drift_policies: The recorded ``on_drift`` settings, by source.
         own: The nodes on which this source has a claim.
-        unmapped: The nodes on which it has only hashes of former values. Those count for no other attribute.
+        unmapped: The nodes for which this source has only hashes of former values. The other attributes do not count
+            these hashes as a claim.
         shared: The nodes on which another source has a claim, whether or not this one has one too.
         released: The nodes on which this source has released a value.
-        unstated_by_others: The nodes on which another source has released a value, or is silent about one.
+        unstated_by_others: The nodes on which another source has released a value, or no longer states a value.
         shared_kinds: The kinds of the ``shared`` nodes.
         dropped: The nodes that this source no longer maps, but whose row ids are remembered.
-        recreated: The nodes that a revert has created again with a row id of this source, if never renamed since.
-        inherited: On a branch, the nodes whose claims are those of the default branch.
-        missing: Those of them that the branch lacks, by kind, if this source maps the kind.
-        issuers: The issuer of the row id, for each existing node that has one from this source, even if dropped.
+        recreated: The nodes that a revert has recreated with a row id of this source, unless they were renamed since.
+        inherited: On a branch, the nodes whose claims come from the default branch.
+        missing: The inherited nodes that do not exist on the branch, by kind, for the kinds that this source maps.
+        issuers: The issuer of each row id that this source has recorded for an existing node, including dropped nodes.
         with_blanks: The kind of each node with a recorded claim on blank text. The index ignores such claims.
-        pending_renames: The nodes whose rename is approved but could not be written yet, each with that other source.
+        pending_renames: The nodes with an approved rename that another source could not write yet, each with that
+            source.
     """
 
     def __init__(
@@ -92,7 +99,7 @@ class ClaimIndex:
         self._listing_sources: dict[str, str] = {}
         # The peers that other sources list, by node and relationship.
         self._other_peers: dict[tuple[str, str], list[str]] = defaultdict(list)
-        # The nodes by the name under which this source claimed them, only if they have another one now.
+        # The renamed nodes, by the former name under which this source claimed them.
         self._renamed: dict[ObjectRef, list[str]] = defaultdict(list)
         # The nodes of this source's ``update_only`` rows, by kind and row key.
         self._by_row_key: dict[tuple[str, str], list[str]] = defaultdict(list)
@@ -113,7 +120,7 @@ class ClaimIndex:
         return self._load(node_id)
 
     def get_baseline(self, node_id: str) -> Baseline:
-        """Return the last values of a node that the ledger wrote or saw in agreement."""
+        """Return the last values of a node that the ledger wrote or confirmed in Infrahub."""
         state = self.get(node_id)
         return Baseline() if state is None else state.get_baseline()
 
@@ -127,7 +134,7 @@ class ClaimIndex:
         return node_id
 
     def find_reverse_name(self, node: NodeRecord, name: str, peer: PeerPointer) -> str | None:
-        """Return the peer's end of a link. A recorded field that has left the schema has none."""
+        """Return the name of the peer's end of a link. The result is None if the schema no longer has the field."""
         kind = self._mapping.schema.kinds[node.kind]
         if name not in kind.relationships:
             return None
@@ -160,19 +167,19 @@ class ClaimIndex:
         return not has_row and self.is_mapped(change.node)
 
     def get_dropped_claim(self, node_id: str) -> Claim | None:
-        """Return the last claim of this source on a node that it has dropped, if no other has mapped it since."""
+        """Return this source's last claim on a dropped node, unless another source has mapped the node since."""
         state = self.get(node_id) if node_id in self.dropped else None
         if state is None or state.orphan_of != self.source:
             return None
         return state.dropped_rows[self.source]
 
     def get_last_claim(self, node_id: str) -> Claim | None:
-        """Return the claim of this source on a node or, if it has dropped the node, the one that it had until then."""
+        """Return this source's claim on a node. For a dropped node, return the last claim before the drop."""
         state = self.get(node_id) if node_id in self.dropped else None
         return self.get_own_claim(node_id) if state is None else state.dropped_rows[self.source]
 
     def find_by_row_id(self, kind: str, endpoint: str, row_id: str) -> Sequence[str]:
-        """Return the existing nodes that are claimed with a row id, or else the dropped ones that were."""
+        """Return the existing nodes that are claimed with a row id, or else the dropped nodes that had this id."""
         node_ids = self._by_row_id.get((kind, endpoint, row_id), ())
         return [node_id for node_id in node_ids if node_id not in self.dropped] or node_ids
 
@@ -213,7 +220,7 @@ class ClaimIndex:
         return [*state.former_identities, *(claim.identity for claim in state.claims.values() if claim.identity)]
 
     def get_last_claimant(self, node_id: str) -> str | None:
-        """Return this source if it has mapped a node so far, or else the last one that did, if none does now.
+        """Return this source if it maps a node. If no source maps the node, return the last source that did.
 
         A node that has no row is called an *orphan* of that source.
         """
@@ -240,7 +247,7 @@ class ClaimIndex:
         return self._other_fields[node_id].owned if node_id in self.shared else ()
 
     def list_disputable_fields(self, node_id: str) -> Collection[str]:
-        """Return the fields of a node that can be conflicts: those that others own, and those with a choice."""
+        """Return the fields of a node that can conflict, because another source owns them or a person chose a value."""
         owned = self.list_fields_owned_by_others(node_id)
         state = self.get(node_id) if node_id in self.unstated_by_others else None  # The chosen source may have let go.
         return owned if state is None else [*owned, *state.choices]
@@ -286,7 +293,7 @@ class ClaimIndex:
         return False
 
     def find_source_blocking_clear(self, node_id: str, field: str) -> str | None:
-        """Return another source whose unstated value or single link this one may not clear."""
+        """Return another source whose unstated value or single link this source may not clear."""
         state = self.get(node_id) if self._has_unstated(node_id) else None
         return None if state is None else state.find_source_blocking_clear(self.source, field)
 
@@ -317,7 +324,7 @@ class ClaimIndex:
         if not self.shared:  # It is not yet known whether there are other sources.
             return True
         may_be_own = self._ownership.may_have_key(node_id, self.source)
-        may_list_peers = self._ownership.may_have_key(node_id, "peers")  # It would keep them from being deleted.
+        may_list_peers = self._ownership.may_have_key(node_id, "peers")  # Listed peers must not be deleted.
         return may_be_own or may_list_peers
 
     def _index_on_demand(self, node_id: str) -> None:

@@ -1,4 +1,4 @@
-"""What earlier passes have asked people to decide, and what they have rejected."""
+"""Give the planner access to earlier changes that await approval, are in a Proposed Change or were rejected."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ class Decisions:
     """The requests, rejections and proposals that a source's next plan must allow for.
 
     Suppose that the delete of sw1 waits for an approver, an update of sw2 is in the open Proposed Change, and a person
-    has rejected the delete of sw3. The release of sw4 waits too. It writes nothing, so it is a *claim* and not a
-    *change*. An *item* is either of them::
+    has rejected the delete of sw3. The release of sw4 waits too. A release writes nothing, so it is a *claim* and not a
+    *change*. An *item* is a change or a claim::
 
         list_waiting_items()      sw1, sw4
         list_pending_changes()    sw1, sw2
@@ -28,14 +28,15 @@ class Decisions:
 
     Attributes:
         waiting: The source's changes that wait for a decision, oldest request first.
-        waiting_claims: Those of them that change only the owners of an object.
+        waiting_claims: The source's waiting items that change only the ownership of an object.
         waiting_targets: The objects that each request writes or claims, even if that needs no decision, by run id.
         partial_requests: The run ids of the requests that were planned with ``--only``.
-        rejected: Its changes that a person has rejected.
-        rejected_claims: Its releases that a person has rejected.
-        rejected_matches: Its rows whose reassigned ids a person has rejected, oldest request first.
-        transferred_rejections: The rejected runs that it has transferred. It obeys them, but does not withdraw them.
-        proposal: Its open Proposed Change.
+        rejected: The source's changes that a person has rejected.
+        rejected_claims: The source's releases that a person has rejected.
+        rejected_matches: The source's rows whose reassigned ids a person has rejected, oldest request first.
+        transferred_rejections: The rejected runs that the source has transferred to another source. The source still
+            obeys these rejections, but does not withdraw them.
+        proposal: The source's open Proposed Change.
         proposed: The changes of that proposal, unless it is a revert.
         proposed_claims: The nodes that other sources claim in their open proposals, each with its proposal.
         requested_claims: The nodes that other sources have asked to update, each with one such source.
@@ -82,7 +83,7 @@ class Decisions:
         return [held for held in [*self.list_forbidden_changes(), *self.proposed] if held.is_repair]
 
     def list_changes_ahead(self, approved_run: str | None, *, with_proposal: bool) -> list[HeldChange]:
-        """Return the changes of an approved run that waits for its turn, and then those of the proposal, if asked."""
+        """Return the changes of a queued approved run, followed by the proposed changes if ``with_proposal`` is set."""
         changes = [held for held in self.waiting if held.approval.run_id == approved_run]
         if with_proposal:
             changes += self.proposed
@@ -107,7 +108,7 @@ class Decisions:
         return {*self.proposed_claims, *self.requested_claims, *self.outgoing_keys}
 
     def is_proposed(self, run_id: str) -> bool:
-        """Return whether a run is that of the open proposal."""
+        """Return whether the open proposal belongs to a run."""
         return self.proposal is not None and self.proposal.run_id == run_id
 
     def without_proposals(self) -> Decisions:
@@ -115,7 +116,7 @@ class Decisions:
         return replace(self, proposal=None, proposed=(), proposed_claims={})
 
     def translate(self, history: FieldHistory, schema: DestinationSchema) -> Decisions:
-        """Return these decisions with the schema's names of kinds in the rejections, so that those still hold."""
+        """Return these decisions with renamed kinds updated in the rejections, so that the rejections stay in force."""
         renames = history.find_kind_renames(schema)
         if not renames.names:
             return self

@@ -1,10 +1,11 @@
-"""The planning that documents and reverts share (ADR 0031).
+"""Provide the planning steps that documents and reverts have in common (ADR 0031).
 
-Their plans have three parts, which run in this order:
+Both declare directly which objects to write and which to delete. Their plans have three parts, which run in this order:
 
-1. The *first deletes* make room. If the device sw1 is deleted first, a write can give its name to another device.
-2. The writes of the declared objects. They are planned as if the first deletes had already happened.
-3. The *last deletes* remove what the writes stop referring to, such as the rack that a device moves out of.
+1. The *first deletes* run before any write. For example, once device sw1 is deleted, a write can give the name sw1 to
+   another device.
+2. The writes create and update the declared objects. They are planned as if the first deletes had already happened.
+3. The *last deletes* run after the writes. For example, a rack is deleted after its device has moved to another rack.
 
 A caller takes these steps::
 
@@ -49,9 +50,9 @@ class WantedDeletes:
     Attributes:
         origins: The roots, each with the place that asks for its delete, for messages.
         graph: The roots with their cascades and links, as they were read.
-        kept_reasons: Why a member of a cascade must stay. It blocks the delete of its root.
+        kept_reasons: Why a member of a cascade must stay. Such a member blocks the delete of its root.
         removed_ids: The roots and all members of their cascades.
-        observed_nodes: Those of them that are in the observed destination, which has only some kinds.
+        observed_nodes: The removed nodes that were read from the destination. Only some kinds are read.
     """
 
     origins: Mapping[str, str]
@@ -125,13 +126,13 @@ async def read_deletes(
 
     removed_ids = set(graph.objects)
     if default_namespace := context.destination.default_namespace:
-        removed_ids.discard(default_namespace.id)  # It never goes, and ``plan_deletes`` must find it to say so.
+        removed_ids.discard(default_namespace.id)  # It is never deleted, and ``plan_deletes`` must report that.
     observed_nodes = [nodes[node_id] for node_id in removed_ids if node_id in nodes]
     return WantedDeletes(origins, graph, kept_reasons, removed_ids, observed_nodes)
 
 
 async def assume_deleted(run: PlanningRun, observed: PlanningContext, first: WantedDeletes) -> PlanningContext:
-    """Return the context for the writes: its destination lacks all that the first deletes remove."""
+    """Return the context for the writes, without the nodes that the first deletes remove."""
     if not first.removed_ids:
         return observed
     destination = observed.destination.without(first.removed_ids)
@@ -213,7 +214,7 @@ def _plan_last_deletes(
     drafts: Sequence[Draft],
     deleted_first: Set[str],
 ) -> DeletePlan:
-    """Plan the last deletes on what the first deletes and the writes leave. This changes ``graph``."""
+    """Plan the last deletes, assuming that the first deletes and the writes are done. This changes ``graph``."""
     for node_id in deleted_first:
         graph.remove_links(graph.links[node_id])
     kept_reasons = {**last.kept_reasons, **dict.fromkeys(declared, "is matched by this plan")}
@@ -269,7 +270,7 @@ def _report_blocked(wanted: WantedDeletes, plan: DeletePlan) -> list[Finding]:
         Finding(
             code=PlanningError.code,
             message=f"{wanted.origins[node_id]}: {wanted.graph.get_label(node_id)} cannot be deleted: {reason}.",
-            next_action="update or delete what is in the way, or keep the object",
+            next_action="update or delete the objects that block the delete, or keep the object",
         )
         for node_id, reason in plan.blocked.items()
     ]

@@ -1,4 +1,7 @@
-"""The footprint of a plan: what a later pass must know to tell whether an edit concerns that plan (ADR 0034)."""
+"""Build the footprint of a plan, which summarises what the plan reads and writes in Infrahub (ADR 0034).
+
+A later sync compares the recent edits in Infrahub with the footprint, to find out whether any edit affects the plan.
+"""
 
 from __future__ import annotations
 
@@ -19,9 +22,10 @@ from producers.planner.result import MAX_EDITS, Footprint
 def build_footprint(
     context: PlanningContext, decided: DecidedPlan, fields: Mapping[str, FieldSelection]
 ) -> Footprint | None:
-    """Return the footprint of a safe plan, a held plan or both. ``fields`` are those that were read, by kind.
+    """Return the footprint of a safe plan, a held plan or both. ``fields`` lists the fields that were read, by kind.
 
-    Return None if only another plan can tell what the safe changes leave to do, or whether a problem has ended.
+    Return None if the next pass must plan in any case. This happens if the effect of the safe changes cannot be
+    predicted, or if only a new plan can show that a problem has ended.
     """
     if any(depends_on_default_branch(problem) for problem in decided.problems):  # A pass watches only its own branch.
         return None
@@ -114,7 +118,7 @@ def _list_identifiers(context: PlanningContext, kind: str) -> set[str]:
 
 
 def _find_peer_ids(context: PlanningContext, desired: Mapping[str, Any] | list[Any] | None) -> list[str] | None:
-    """Return the sorted ids of the peers in a field of either cardinality, or None if one has no single node."""
+    """Return the sorted ids of the peers in a field, or None if a peer does not match exactly one node."""
     if desired is None:
         return []
     references = desired if isinstance(desired, list) else [desired]

@@ -1,14 +1,15 @@
-"""The types that the stages of the planner pass on.
+"""Define the types that the stages of the planner pass to each other.
 
-One object takes these forms on its way into a plan:
+A source row takes four forms on its way into a plan:
 
-1. ``SourceRecord``: a row as it was extracted.
-2. :class:`Row`: that record with its identity and its peers.
-3. :class:`DesiredObject`: the fields that its node should have.
-4. :class:`Draft`: the create or update that gives it those fields.
+1. A ``SourceRecord`` is the row as it was extracted from the source.
+2. A :class:`Row` adds the object's identity and its *peers*, which are the objects that it links to.
+3. A :class:`DesiredObject` contains the field values that the object should have in Infrahub.
+4. A :class:`Draft` is the create or update that writes those values.
 
-A ``NodeRecord`` is an object at the destination. An ``ObjectRef``, also called a *name*, is a kind with an identity.
-The docstring of this package defines the other terms.
+A ``NodeRecord`` is an object that exists in Infrahub. An ``ObjectRef`` identifies an object by its kind and its key
+values, such as ``DcimDevice`` and ``sw1``. The planner also calls an ``ObjectRef`` the object's *name*.
+``docs/development/glossary.md`` defines the other terms.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ ReadCascades = Callable[[Sequence[PeerPointer]], DeleteGraph]
 """Reads what deleting some nodes would affect."""
 
 FindTakenKeys = Callable[[Sequence[NodeKey]], list[bool]]
-"""Returns for each key whether the default branch has a node with it that the planned branch has yet to get."""
+"""Returns for each key whether it is taken by a node of the default branch that the planned branch lacks."""
 
 End = tuple[ObjectId, str]
 """An object and one of its fields, usually one end of a link."""
@@ -73,12 +74,13 @@ class SyncContext:
         issuer: A hash of the source's address, which is recorded with the row ids.
         incomplete_read: Why rows may be missing although the source was read without an error.
         exclusions: The rows that filters have excluded.
-        missing_lists: The nested lists that rows lack, and the rows that cannot even be identified.
+        missing_lists: The nested lists that are missing from rows, and the rows that cannot be identified.
         unreadable_rows: For each row that cannot be read, a record that has only the error and is not planned.
         schema_advice: How to add a choice to the schema, if ``init`` can do that.
         waiting: What is left out of the mapping until the schema extension is loaded.
         loading_advice: The next step for a reference to a row that is left out.
-        advise_on_field: Returns that step for a kind and a field, if the extension would let the field take more.
+        advise_on_field: Returns the same advice for a kind and a field, if the extension lets the field accept more
+            values.
         read_cascades: Needed to plan deletes. Documents and reverts plan theirs outside the pipeline.
     """
 
@@ -103,7 +105,7 @@ class SyncContext:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class PlanningContext:
-    """What every stage can read, and none changes.
+    """The read-only input that all stages share.
 
     Attributes:
         source: The name under which the ledger knows the source.
@@ -111,7 +113,7 @@ class PlanningContext:
         ledger: What else the ledger knows about the source.
         providers: The names of both adapters, for the coverage report.
         progress: Called with a phase, the number done and the total. It raises an error if planning was cancelled.
-        default_only: The nodes of any source that the default branch has and the destination, another branch, lacks.
+        default_only: The nodes of any source that exist on the default branch, but not on the planned branch.
         find_taken_keys: Set if the destination is not the default branch.
         is_sync: Whether the objects come from the rows of a source, and not from a document or a revert.
     """
@@ -136,7 +138,7 @@ class PlanningContext:
 
     @property
     def overwrites_drift(self) -> bool:
-        """Whether no ``on_drift`` applies, because a replaced or restored server cannot be told from manual edits."""
+        """Whether ``on_drift`` is ignored, because old values on a replaced or restored server look like edits."""
         return self.ledger.destination_change is not None
 
     @property
@@ -150,7 +152,7 @@ class PlanningContext:
         return mapped is None or not mapped.default_namespace_only or self.destination.is_in_default_namespace(node)
 
     def can_drop_link(self, kind: str, name: str) -> bool:
-        """Return whether an object is planned without a bad link in a field. In a document or a revert, it never is."""
+        """Return whether a bad link in a field can be skipped on its own. Documents and reverts never allow that."""
         return self.is_sync and self.mapping.kinds[kind].is_optional_link(name)
 
     def find_single_ends(self, kind: str, end: End, peer: PeerPointer) -> dict[End, ObjectId]:
@@ -180,7 +182,7 @@ class Row:
         source_ref: Its name in the source. It differs from ``ref`` only if ``ownership`` has kept an old key.
         peers: Relationships, without those that are null or could not be resolved.
         invalid_fields: Fields that already have an error, and are not also reported as missing.
-        excluded_peers: The references to rows that a filter excludes. They are no errors.
+        excluded_peers: The references to rows that a filter excludes. These references are not errors.
     """
 
     record: SourceRecord
@@ -197,7 +199,7 @@ class Row:
 
     @property
     def has_valid_identity(self) -> bool:
-        """Whether no part of the identity has an error. Other rows are neither matched nor compared."""
+        """Whether the identity is free of errors. A row with an invalid identity is neither matched nor compared."""
         return self.invalid_fields.isdisjoint(self.ref.identity)
 
     @property
@@ -241,7 +243,7 @@ class StageHolds:
 
 
 class Unlink(NamedTuple):
-    """That a field of a node loses a peer which is to be deleted or, if it is an identifier, the peer's name."""
+    """The removal of a peer from a field, or of its name from an identifier, because the peer is to be deleted."""
 
     node: PeerPointer
     field: str
@@ -249,9 +251,9 @@ class Unlink(NamedTuple):
 
 
 class SkippedUnlink(NamedTuple):
-    """An unlink that a plan leaves out, because it does not make the delete. It has the disposition of that delete.
+    """An unlink that a plan leaves out, because the peer is not deleted. It shares the disposition of the delete.
 
-    ``delays_new_peers`` says that the list gains nothing either, because a new peer may be meant for that place.
+    If ``delays_new_peers`` is set, no peers are added to the list either, because they may replace the kept peer.
     """
 
     unlink: Unlink
@@ -270,24 +272,25 @@ class Matches:
         nodes_by_ref: The node of each name that has one. Rows that share an identity share a node.
         rows_by_node: The row of each node that has one.
         unidentified: The records that have no identity. All of them are skipped.
-        unmatched: The nodes of the kinds of ordinary entries that no row describes. A node is not among them if an
-            invalid row has its name, unless that name passes to another object.
+        unmatched: The nodes that no row describes, for the kinds that ordinary entries map. A node is left out if an
+            invalid row has the node's name, unless another object takes over that name.
         excluded: The ids of the nodes whose rows are excluded with a parent, or are excluded and referred to.
         excluded_links: The links that rows still have, and give up only because their excluded peers are to be deleted.
         displaced: The ids of those unmatched nodes whose key a renamed row takes. They must be deleted first.
         referenced: The nodes that rows refer to without describing them, each with a referring ``Kind.field``.
-        holds: Those of the new keys that look accidental.
+        holds: The holds on new keys that look accidental.
         skipped_unlinks: The links and names that rows keep, as earlier rounds of planning have found.
-        warnings: One for each former name by which the source still refers to a node, and those about what merged
-            duplicates lose.
+        warnings: Warnings about references that still use a node's former name, and about the values that are lost when
+            duplicates are merged.
         needs_second_pass: Whether a row refers to an object that Infrahub has yet to copy from a template.
-        protected: The ids of the nodes that skipped rows of ``update_only`` entries may describe, of those whose
-            rows wait for the schema extension or may be unreadable, of the cables that a row with a bad end may
-            describe, of those whose rows only a marker excludes, of the dropped nodes around a guessed rename, and of
-            those that a missing nested list may hold.
-        unlisted: The last of these alone. The source is silent about them.
+        protected: The ids of the nodes that must stay although they have no row. These are: nodes that a skipped
+            ``update_only`` row may describe; nodes whose rows wait for the schema extension or may be unreadable;
+            cables that a row with a bad end may describe; nodes whose rows are excluded only by a marker; dropped nodes
+            around a guessed rename; and nodes that may belong to a missing nested list.
+        unlisted: The protected nodes that may belong to a missing nested list. Their values are unstated.
         unmatched_rows: The names of the ``update_only`` rows that have no object, by their position.
-        former_nodes: For each node to which such a row has followed its name, the one that it described so far.
+        former_nodes: The previous node of each ``update_only`` row whose name now matches a different node, by the id
+            of the new node.
         predecessors: For each unmatched row that looks like a rename, the old node and the dropped nodes around it.
     """
 
@@ -355,7 +358,7 @@ class Matches:
         return referrers
 
     def name_peer(self, peer: PeerPointer) -> ObjectRef:
-        """Return the name by which a write keeps an existing peer: its identity if that is reliable, or else its id."""
+        """Return the name that a write uses for an existing peer: its identity if that is reliable, or else its id."""
         node = self.destination.nodes.get(peer.id)
         if node is not None and node.ref is not None and self._has_stable_name(node):
             return node.ref
@@ -383,8 +386,8 @@ class DesiredObject:
         peers: Relationships. An empty tuple means that the object has no peer.
         unwritable: A description of each difference that Infrahub would accept and then ignore.
         kept: A description of each difference that ``on_drift`` or ``create_only`` leaves alone.
-        kept_edits: The fields among those in which ``on_drift`` keeps a manual edit.
-        conflicts: The values of the row that differ from those of their owners.
+        kept_edits: The fields in which ``on_drift`` keeps a manual edit.
+        conflicts: The values of the row that differ from the values of the owning sources.
         rejected: Who rejected each value of the row that is skipped in this update, by field.
         skipped_unlinks: The links and names that stay until a peer is deleted.
     """
@@ -436,7 +439,7 @@ class Draft:
     """The create or update of one object, before it has a place in the plan.
 
     Attributes:
-        changed: The fields that differ. For a create, those that are sent.
+        changed: The fields that differ. For a create, the fields that are sent.
         operation: The write of the identity and the changed fields, in a provisional tier of 0.
         links: The peers in each relationship of that operation, by kind and ``ObjectId``.
     """
@@ -489,21 +492,22 @@ class ComputedPlan:
 
     Attributes:
         coverage: The lines of the coverage report that later stages may look at or change.
-        unchanged: Its other lines, which are most of those of a sync. They go straight into the first saved plan.
+        unchanged: The other coverage lines, which are the majority in a sync. They go straight into the first saved
+            plan.
         claims: The claims that change.
         findings: The errors of invalid rows and, for a document or a revert, of blocked deletes.
-        dependencies: Which operations cannot be applied without which others.
-        holds: Those that the stages have found. Triage adds the holds of guards and approval rules.
+        dependencies: The dependencies between the operations.
+        holds: The holds that the stages have found. Triage adds the holds of guards and approval rules.
         needs_second_pass: Whether some of the source can be planned only after Infrahub has copied a template.
-        blockers: What is in the way of each blocked delete of a sync. See ``DeletePlan``.
-        unlinks: What its updates give up because of its deletes.
+        blockers: The objects that block each blocked delete of a sync. See ``DeletePlan``.
+        unlinks: The links and name parts that the updates remove because of the plan's deletes.
         omitted: The nodes that a document deletes because a reconcile does not list them.
         unwritable: The objects with a difference that Infrahub would accept and then ignore.
         kept_edits: The fields in which ``on_drift`` or a person keeps a manual edit.
         kept_deletions: The number of objects that stay deleted by a person's choice.
         edited_fields: The fields whose manual edits the plan undoes.
         unstated_fields: The fields whose values the source stops stating, by node id.
-        matches, drafts, problems: How the plan came about, for callers that add to it or explain it.
+        matches, drafts, problems: Intermediate results, for callers that extend or explain the plan.
     """
 
     operations: Sequence[PlannedOperation]

@@ -1,10 +1,12 @@
-"""What a plan skips, and why.
+"""Collect the rows, links and values that a plan skips, with the reason for each.
 
-No stage raises an error for a single row. It records the row in :class:`Problems` and carries on, so that one attempt
-reports all problems (G11). The caller of the pipeline then either refuses the plan or accepts it without those rows.
+A stage of the planner does not raise an exception for a bad row. The stage records the row in :class:`Problems` and
+continues, so that the user sees all problems at once (G11). Afterwards, the plan is either refused or accepted without
+the bad rows.
 
-For example, device sw1 has an *error* if its site does not exist, and its interfaces are then *skipped* because of it.
-``report.root_causes`` turns these records into one problem per root cause.
+For example, device sw1 has an *error* if its site does not exist. The interfaces of sw1 are valid, but they are
+*skipped* because they depend on sw1. ``report.root_causes`` groups these records, and reports one problem per root
+cause.
 """
 
 from __future__ import annotations
@@ -22,7 +24,7 @@ _Value = TypeVar("_Value")
 
 
 class RootCause(NamedTuple):
-    """A root cause. All objects that have it are reported as one problem, so they must need the same correction.
+    """A root cause. Objects that share a cause are reported as one problem, so they must need the same correction.
 
     Attributes:
         code: The name of the error class.
@@ -66,11 +68,11 @@ class Problems:
     A row is skipped in one of three ways:
 
     * :meth:`add_error`: The row is invalid. This refuses the plan, unless the user continues on errors.
-    * :meth:`block`: The row is valid, but something at the destination is in its way.
-    * :meth:`skip`: The row has no problem of its own. It needs one that has, or a setting excludes it.
+    * :meth:`block`: The row is valid, but something at the destination blocks it.
+    * :meth:`skip`: The row has no problem of its own. It depends on a row with a problem, or a setting excludes it.
 
-    A bad link that a row can do without costs only that link: see :meth:`add_link_error` and :meth:`skip_link`.
-    Likewise, a choice that a dropdown lacks costs only that value: see :meth:`add_value_error`.
+    If an optional link is bad, only that link is skipped: see :meth:`add_link_error` and :meth:`skip_link`. Likewise,
+    if a value is not among a dropdown's choices, only that value is skipped: see :meth:`add_value_error`.
 
     Nothing is ever taken back, so a later stage may find more rows skipped than an earlier one, but never fewer.
     After :meth:`freeze`, nothing can be added either.
@@ -91,7 +93,7 @@ class Problems:
     # Recording
 
     def add_error(self, record: SourceRecord, error: ApplyLedgerError, subject: str = "") -> None:
-        """Skip an invalid row. ``subject`` is that of the ``RootCause``, and defaults to the error's field."""
+        """Skip an invalid row. ``subject`` becomes ``RootCause.subject``, and defaults to the error's field."""
         self._require_unfrozen()
         fault = _build_fault(record, error, subject)
         faults = self._errors.setdefault(record, [])
@@ -114,7 +116,7 @@ class Problems:
         """Skip a row that need not be corrected itself. The first reason is kept, as it often causes the others.
 
         ``because`` is the skipped row or the cause that holds this row back. It is None if a setting excludes the row.
-        ``disposition`` is the row's word, unless ``because`` is a skipped row, whose word it then shares.
+        If ``because`` is a skipped row, this row inherits its disposition. Otherwise ``disposition`` applies.
         """
         self._require_unfrozen()
         self._skips.setdefault(record, _Skip(reason, because, disposition))
@@ -144,7 +146,7 @@ class Problems:
         self._value_errors.setdefault(record, {})[error.field] = _build_fault(record, error, subject="")
 
     def freeze(self) -> None:
-        """Make any further recording raise ``RuntimeError``. A row that was skipped now would keep its operation."""
+        """Make any further recording raise ``RuntimeError``, because a row skipped now would keep its operation."""
         self._is_frozen = True
 
     def _require_unfrozen(self) -> None:
@@ -162,7 +164,7 @@ class Problems:
         return self._incomplete_fields.get(record, ())
 
     def has_unresolved_link(self, record: SourceRecord, name: str) -> bool:
-        """Return whether a link in a field is skipped, other than on purpose, as when a filter excludes the peer."""
+        """Return whether a link in a field is skipped. Deliberate skips, such as for a filtered peer, do not count."""
         skip = self._incomplete_fields.get(record, {}).get(name)
         return skip is not None and self._trace_disposition(skip) != "left_alone"
 
@@ -182,7 +184,7 @@ class Problems:
         return [fault.finding for fault in self._errors.get(record, ())]
 
     def get_block(self, record: SourceRecord) -> Finding | None:
-        """Return what is in the way of a row, if it is blocked."""
+        """Return the finding that blocks a row, or None if the row is not blocked."""
         return self._blocked[record].finding if record in self._blocked else None
 
     def explain(self, record: SourceRecord) -> str:
@@ -205,13 +207,13 @@ class Problems:
         return because
 
     def find_disposition(self, record: SourceRecord) -> Disposition:
-        """Return the word for a skipped row."""
+        """Return the disposition of a skipped row."""
         if self._get_own_faults(record):
             return "problem"
         return self._trace_disposition(self._skips[record])
 
     def list_link_dispositions(self, record: SourceRecord) -> list[Disposition]:
-        """Return the word for each relationship of a row in which a link is skipped."""
+        """Return the disposition of each relationship of a row in which a link is skipped."""
         return [self._trace_disposition(skip) for skip in self._incomplete_fields.get(record, {}).values()]
 
     def _trace_disposition(self, skip: _Skip) -> Disposition:
@@ -226,7 +228,7 @@ class Problems:
     # Questions about the plan
 
     def narrow(self, records: Iterable[SourceRecord]) -> Problems:
-        """Return a copy that knows only why some rows are skipped, including the rows that those depend on."""
+        """Return a copy with only the problems of the given rows, and of the rows that they depend on."""
         narrowed = Problems()
         pending, visited = list(records), set()
         while pending:
@@ -255,7 +257,7 @@ class Problems:
         return list(dict.fromkeys(findings))
 
     def list_blocks(self) -> list[Finding]:
-        """Return what is in the way of each blocked row, in the order of the rows."""
+        """Return the finding that blocks each blocked row, in the order of the rows."""
         return [self._blocked[record].finding for record in sorted(self._blocked, key=_get_position)]
 
     def iter_faults(self) -> Iterator[tuple[SourceRecord, Fault]]:

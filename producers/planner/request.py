@@ -1,4 +1,4 @@
-"""What a caller gives to the planner: the user's options, what the ledger knows, and a callback for progress."""
+"""Define the planner's input: the user's options, the state of the ledger, and a callback that reports progress."""
 
 from __future__ import annotations
 
@@ -35,23 +35,24 @@ class PlanOptions:
     """The choices of the person or schedule that asks for a plan.
 
     Attributes:
-        continue_on_error: Skip invalid rows, and the rows that need them, instead of refusing the plan. Also skip
-            deletes that ``max_deletes = 0`` forbids.
-        allow_rowcount_drop: Do not hold a prune because it deletes more than half of a kind.
+        continue_on_error: Skip invalid rows and their dependents, instead of refusing the plan. Also skip deletes that
+            ``max_deletes = 0`` forbids.
+        allow_rowcount_drop: Do not ask for confirmation when more than half of a kind's objects or values disappear.
         concurrent_load: Read the source and the destination at the same time.
         full_extract: Read both sides in full, and refill the caches.
-        use_cache: False neither reads nor fills the caches.
-        on_conflict: Whether an open conflict is skipped or refuses it.
+        use_cache: If False, the caches are neither read nor filled.
+        on_conflict: Whether an open conflict skips the value or refuses the plan.
         force_conflicts: Take over the fields of open conflicts.
         prune: Delete the objects that were created through this ledger and that this source was the last to map.
             Without it, the deletes of a document, a replacement or a key handover are held.
         prune_adopted: Prune, and include objects that existed before a source mapped them.
-        hold_adopted: With ``prune``, also plan the deletes of those objects, but hold them for a person. This is what
+        hold_adopted: With ``prune``, also plan the deletes of adopted objects, but hold them for a person. This is what
             ``prune_adopted`` means in a ``[[sync]]``, where nobody has confirmed the individual pass.
-        ignore_unclaimed: Only count the objects that no source claims, earlier orphans included, and let the ledger
-            only count the skipped ones. Every pass does, because it would store them again with each change.
-        only: Narrow the plan to these kinds, generics and objects, with the changes that they need. An object is
-            given by its name, by its kind and name, or by its id. A single string is one such term.
+        ignore_unclaimed: Count the objects that no source claims, including earlier orphans, instead of listing them.
+            The ledger also stores only the number of skipped objects. Every pass sets this option, to avoid storing the
+            same objects again with each change.
+        only: Narrow the plan to these kinds, generics and objects, and their dependencies. An object is given by its
+            name, by its kind and name, or by its id. A single string is one such term.
     """
 
     continue_on_error: bool = False
@@ -79,7 +80,7 @@ class PlanOptions:
         return "created" if self.prune else None
 
     def waives(self, cause: HoldCause) -> bool:
-        """Return whether these options release the holds of a cause, also those of earlier passes."""
+        """Return whether these options waive the holds of a cause, including holds from earlier passes."""
         match HOLD_CAUSES[cause].waiver:
             case "prune":
                 return self.prune_mode is not None
@@ -95,8 +96,8 @@ class PastWrites:
 
     Attributes:
         deleted: The nodes that the ledger has deleted.
-        deleted_directly: Those that it has deleted without a merge, and since the last change of the server.
-        read_last_ownership: Returns the ownership that some of them had.
+        deleted_directly: The nodes that the ledger has deleted without a merge since the last change of the server.
+        read_last_ownership: Returns the last recorded ownership of some deleted nodes.
         list_replaced_values: Returns the node, field and old value of the source's updates after a position.
     """
 
@@ -108,12 +109,12 @@ class PastWrites:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Releases:
-    """What decides whether dropped objects are due. All times are by the ledger's clock.
+    """The data that determines when the deletes of dropped objects are due. All times use the ledger's clock.
 
     Attributes:
         times: When each node that no source maps any more was released, by node id.
-        approved: Those of the nodes that were part of a mass loss which a person has approved.
-        periods: The ``prune_after`` of the other sources that have released any of them, in seconds.
+        approved: The released nodes that were part of an approved mass loss.
+        periods: The ``prune_after`` of each other source that has released any of the nodes, in seconds.
         read_at: The present time, which no plan may contain. None if nothing is released.
     """
 
@@ -127,34 +128,35 @@ class Releases:
 class LedgerState:
     """What the ledger knows about a source and its destination. The defaults stand for an empty ledger.
 
-    Read it before the destination, so that a write during planning counts as newer than the plan.
+    Read this state before reading the destination, so that a write during planning counts as newer than the plan.
 
     Attributes:
-        ledger_id: The ledger itself. Any other one refuses the plan.
+        ledger_id: The id of the ledger. Any other ledger refuses the plan.
         position: The position of the destination's last event.
         failed_writes: The operations that have ended a run of the source and were not applied since, oldest first.
-        unstable_writes: The values that the source keeps writing, because they do not stay.
+        unstable_writes: The values that the source writes repeatedly, because they do not persist in Infrahub.
         missed_nodes: What earlier passes have recorded about row ids, by node id. See ``absent_row_ids``.
-        revision: How far the source has got. The writer refuses the plan as stale if this changes.
-        fingerprints: Those of the source's last applied plan, which are the confirmed ones. Empty if it has none.
-            None if they are not compared, as in a revert.
-        mapping_version: That of the same plan, if it has one.
+        revision: The source's current revision. The writer refuses the plan as stale if the revision changes.
+        fingerprints: The confirmed fingerprints, from the source's last applied plan. Empty if there are none. None if
+            fingerprints are not compared, as in a revert.
+        mapping_version: The mapping version of the same plan, if it has one.
         mapped_kinds: The kinds that the same plan mapped, except those with ``update_only`` entries.
-        remapped_plans: The checksums of its waiting and proposed plans that were made with a changed mapping.
+        remapped_plans: The checksums of the source's waiting and proposed plans that were made with a changed mapping.
         ownership: The claims of all sources.
-        releases: Since when the objects that they have dropped are without a claim.
-        list_former_values: Looks up what its ``update_only`` rows have said about other nodes. See ``reused_names``.
+        releases: When the dropped objects of all sources were released.
+        list_former_values: Looks up the values that the source's ``update_only`` rows have given other nodes. See
+            ``reused_names``.
         server: The server that answers, as the manifest records it.
         destination_change: How the server or the log was replaced or restored, until the source has applied a repair.
         past_writes: None unless the destination is a default branch.
         decisions: The changes that wait, are proposed or were rejected.
         has_pruning_schedule: Whether the source's scheduled passes prune, even if this one does not.
         deliver: How the plans of this pass will reach the destination.
-        requires_proposal: Whether the destination has every plan proposed, whatever its commit asks for.
+        requires_proposal: Whether the destination requires a Proposed Change for every plan, regardless of the commit.
         approval: The changes of this source for which the writer will require an approval.
         max_deletes: The number of deletes that need no approver. 0 forbids all deletes.
         scopes: The kinds that the writer lets each source write.
-        require_scope: Whether it refuses the other sources.
+        require_scope: Whether the writer refuses sources that have no scope.
     """
 
     ledger_id: str | None = None
@@ -199,11 +201,11 @@ def _now() -> datetime:
 
 @dataclass(frozen=True, slots=True)
 class PlanRequest:
-    """Everything that a sync, a document and a revert need alike.
+    """The input that is common to planning a sync, a document and a revert.
 
     Attributes:
         reader: The destination. The manifest records its binding.
-        default_reader: The default branch, if the destination is another one.
+        default_reader: The default branch, if the destination is a different branch.
         root: The directory that holds the runs of all sources.
         clock: Returns the current time, with a time zone.
         progress: Receives the phase, the number of items done and, if known, the total, in the event loop's thread.
@@ -276,6 +278,6 @@ class ProgressReporter:
 
 
 def make_blocking(read: Callable[[_Argument], Coroutine[Any, Any, _Result]]) -> Callable[[_Argument], _Result]:
-    """Return a function by which the pipeline, in its thread, runs ``read`` in this event loop and waits for it."""
+    """Return a blocking wrapper for the pipeline's thread, which runs ``read`` in the current event loop."""
     loop = asyncio.get_running_loop()
     return lambda argument: asyncio.run_coroutine_threadsafe(read(argument), loop).result()

@@ -1,4 +1,7 @@
-"""What the planner returns: the summary of the plan that it has saved. The plan itself is in the run directory."""
+"""Define the planner's return value, which is a summary of the saved plan.
+
+The plan itself is stored in files in the run directory.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from ledger.plan.report import EndpointRows, Omissions, Problem, SelectedObject
 from producers.cache import ReadMode
 
 MAX_EDITS = 1000
-"""The number of edited objects up to which looking at each is clearly cheaper than planning."""
+"""Up to this number of edited objects, checking each object is clearly cheaper than planning again."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,9 +31,9 @@ class Footprint:
     """What a plan has read and writes at the destination.
 
     Attributes:
-        fields: The fields that it has read of all objects, by kind.
-        open_nodes: The nodes of which more than those fields matters, such as one whose delete is held or blocked.
-        updates: What its safe changes write, by node id. Each makes its object equal to its row.
+        fields: The fields that the plan has read from all objects, by kind.
+        open_nodes: The nodes whose other fields matter too, such as a node whose delete is held or blocked.
+        updates: The values that the safe changes write, by node id. Each update makes an object equal to its row.
     """
 
     fields: dict[str, FieldSelection]
@@ -45,17 +48,17 @@ class Plan(BaseModel):
         run: ``<sync-name>/<run-id>``, the name by which other methods find the plan.
         plan_checksum: The value to pass as ``expected_checksum`` after the review.
         counts: The number of objects per action, such as ``create`` or ``none``.
-        dispositions: How many of the action ``skip`` are ``held``, ``rejected``, a ``problem`` or ``left_alone``.
+        dispositions: The number of skipped objects that are ``held``, ``rejected``, a ``problem`` or ``left_alone``.
         deletes_count: The number of objects that executed deletes remove, cascades included.
         conflicts: The number of conflicts per status, such as ``open`` or ``overruled``.
         claims_count: The number of objects whose claim changes.
         filtered_rows: The number of rows that filters excluded, by mapping entry.
         source_rows: Row counts by endpoint.
         source_read: ``incremental`` if only the rows that changed since the last plan were fetched.
-        source_read_detail: The same in words, with the reason, if the source has a change log.
+        source_read_detail: A description of how the source was read and why, if the source has a change log.
         destination_read: ``incremental`` if only the objects that changed since the last plan were fetched.
-        full_read_due_at: When the caches stop serving the next plan. None if the plan was made without them.
-        footprint: For the shortcut of the next pass. None if that has to plan.
+        full_read_due_at: When the caches expire. None if the plan was made without caches.
+        footprint: Lets the next pass skip planning if nothing relevant has changed. None if the next pass must plan.
         findings: What cannot be applied until something changes, by root cause.
         omissions: What stays different from the source after this plan and the held one.
         unmatched_examples: Up to three of the rows that ``omissions.unmatched_rows`` counts.
@@ -66,8 +69,9 @@ class Plan(BaseModel):
             is no second plan, and this one has the ``holds``.
         is_repeatable: False for a document that must not be planned twice: it creates or destroys, or is a stream.
         duplicate_of: A run that already waits with the changes of this held plan, so that it need not be committed.
-        waits_for: The source's oldest request, if some of the pass's changes wait in it or for its decision.
-        backlog: The source's open proposal, and the number of changes that wait for a later one.
+        waits_for: The source's oldest request, if some changes of this pass are in that request or wait for its
+            decision.
+        backlog: The source's open proposal, and the number of changes that wait for a later proposal.
         selected: The result for each object that ``PlanOptions.only`` names, in this plan or the held one.
     """
 

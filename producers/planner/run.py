@@ -1,4 +1,4 @@
-"""A planning run: the directory that it writes to, and the saving of its plan."""
+"""Create the directory of a planning run, and save the finished plan in that directory."""
 
 from __future__ import annotations
 
@@ -118,8 +118,8 @@ class PlanningRun:
     ) -> Plan:
         """Call ``plan`` with the sync's caches, and once more if the plan turns out to need a full read.
 
-        Until it raises ``FullReadRequiredError``, ``plan`` may write only snapshots into the run's directory. Whatever
-        it sets in ``details`` and ``source_cache``, it must set on each call.
+        Before it raises ``FullReadRequiredError``, ``plan`` may write only snapshots into the run's directory. If
+        ``plan`` sets anything in ``details`` or ``source_cache``, it must do so on each call.
         """
         options = self.request.options
         policy = CachePolicy(
@@ -151,7 +151,7 @@ class PlanningRun:
         return self.source_cache.mode if self.source_cache else "full"
 
     async def check_server(self, destination: DestinationSide) -> None:
-        """Add to ``request.ledger`` what a read of the destination shows about a restore.
+        """Check the destination for signs of a restore, and add the result to ``request.ledger``.
 
         Raises:
             FullReadRequiredError: The server was replaced or restored, and a part of the read came from the cache.
@@ -243,7 +243,7 @@ class PlanningRun:
     def _require_full_read_for_deletes(self, parts: Sequence[PlanPart]) -> None:
         # A cache can miss a change. The next full read repairs a wrong update, but not a wrong delete.
         is_incremental = "incremental" in (self.source_mode, self.destination_cache.mode)
-        new_parts = [part for part in parts if part.duplicate_of is None]  # A full read preceded the others' request.
+        new_parts = [part for part in parts if part.duplicate_of is None]  # Duplicates have had a full read before.
         if is_incremental and any(part.content.deletes for part in new_parts):
             raise FullReadRequiredError("the plan deletes objects")
 
@@ -270,7 +270,7 @@ class PlanningRun:
         return first.model_copy(update={"held": self._write_plan(held_directory, held_header, parts[1], created_at)})
 
     def _mark_repair(self, header: PlanHeader, part: PlanPart, decided: DecidedPlan) -> PlanHeader:
-        """Mark the plan that ends a ``destination_changed`` hold: the held one, or an empty one if all is well."""
+        """Mark the plan that ends a ``destination_changed`` hold: the held plan, or an empty plan if all is in sync."""
         if header.server is None or self.request.ledger.destination_change is None or header.only:
             return header
         if self._omits_earlier_repair(decided):  # If the hold ended, the old values would pass for manual edits.
@@ -400,7 +400,7 @@ def open_run(name: str, request: PlanRequest) -> Iterator[PlanningRun]:
             try:
                 run.finish(run.directory, "failed", {"errors": len(exc.findings)}, exc.findings)
             except ApplyLedgerError as write_error:  # For example a full disk. The original error matters more.
-                _log.warning("the failure of a plan could not be written beside it", error=str(write_error))
+                _log.warning("the planning error could not be saved in the run directory", error=str(write_error))
             raise
 
 

@@ -1,7 +1,7 @@
-"""The entry point for a sync: read both sides, pass them through the pipeline, and save the plan.
+"""Plan a sync: read the source and Infrahub, compute the changes, and save the plan.
 
-The plan is saved only if both sides were read completely, and every row is valid or, with
-``--continue-on-error``, skipped.
+This module is the planner's entry point for syncs. The plan is saved only if both the source and Infrahub were read
+completely. Every row must also be valid, unless ``--continue-on-error`` tells the planner to skip invalid rows.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ _MAX_EXAMPLES = 3
 
 @dataclass(frozen=True, slots=True)
 class _MappingInUse:
-    """A configuration without the parts that wait for its extension, and the next step if there are any."""
+    """A configuration without the parts that need an unloaded schema extension, with advice on loading it."""
 
     config: SyncConfiguration
     compiled: CompiledMapping
@@ -90,7 +90,7 @@ async def make_plan(
         request: The destination and the options.
         environ: Values for ``${NAME}`` in settings. Defaults to ``os.environ``.
         infrahub: Needed if the source is another Infrahub.
-        credentials: What an infrahub-sync adapter must not receive, under whichever name the environment has it.
+        credentials: Secrets that an infrahub-sync adapter must not receive from any environment variable.
 
     Raises:
         SyncBusyError: Another process is planning this sync.
@@ -137,7 +137,7 @@ async def _plan(
         raise PlanRefusedError(
             f"A part of the mapping of {config.name} cannot be planned yet.",
             findings=schema_problems,
-            next_action="until then, plan the rest with --continue-on-error",
+            next_action="until the schema extension is loaded, plan the rest with --continue-on-error",
         )
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(replace(loaded, config=config), settings, mapping)
@@ -260,7 +260,8 @@ async def compile_with_advice(
 
     Raises:
         PlanRefusedError: The mapping is invalid.
-        SchemaMismatchError: It is invalid while the schema lacks a part of the extension. This says how to load that.
+        SchemaMismatchError: The mapping is invalid, and a part of the schema extension is not loaded. The error
+            explains how to load the extension.
     """
     try:
         return compile_mapping(config, await reader.schema())
@@ -280,7 +281,7 @@ async def compile_with_advice(
 
 
 def _compute_mapping_version(loaded: LoadedConfiguration, waiting: WaitingParts) -> str:
-    """Return the digest of the mapping in use. It changes when the parts that have waited arrive."""
+    """Return the digest of the mapping in use. The digest changes when a loaded extension enables more parts."""
     mapping = {"schema_mapping": loaded.document["schema_mapping"]}
     return config_version({**mapping, "waiting": list(waiting.names)} if waiting else mapping)
 
@@ -289,7 +290,7 @@ def _require_prunable(config: SyncConfiguration) -> None:
     """Raise ``PlanningError`` if there is no way to tell which objects a source has dropped."""
     if config.flags & DiffSyncFlags.SKIP_UNMATCHED_DST:
         message = f"Cannot prune {config.name}: diffsync_flags tells it to ignore objects without a row."
-        raise PlanningError(message, next_action="remove that flag, or --prune")
+        raise PlanningError(message, next_action="remove the flag from diffsync_flags, or run without --prune")
 
 
 async def _build_context(

@@ -187,7 +187,7 @@ async def test_template_that_needs_its_own_object_is_a_problem(lab: DocumentLab,
     rows = {"hosts": [{"name": "h", "template": name}], "templates": [{"name": name, "gateway": "h"}]}
     run = await lab.pipeline.plan(rows, mapping, continue_on_error=True)
     (problem,) = run.findings
-    assert "must be created after a change to its template, but that change needs it" in problem.message
+    assert "must be created after a change to its template, but that change depends on" in problem.message
     assert all("create LabHost" not in tier for tier in list_tiers(run))
 
 

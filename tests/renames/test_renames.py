@@ -172,7 +172,7 @@ async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: 
     await lab.sync("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)  # Source a has not yet reported the rename.
     await lab.sync("a", {"Host": {"x-old": {"id": 1}}}, config=TRACKED)
     [problem] = (await lab.plan("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)).findings
-    assert "delete this one in Infrahub" in problem.next_action
+    assert "delete this object in Infrahub" in problem.next_action
 
     lab.pipeline.sandbox.store.delete(lab.find("x-old").id, branch=lab.pipeline.branch)
     await lab.sync("a", {"Host": {"x-old": {"id": 1}}}, config=TRACKED)

@@ -1,7 +1,13 @@
-"""Decide which nodes a plan deletes, and what shares the fate of each delete. Start with ``prune``.
+"""Decide which objects a plan deletes, and which other changes depend on each delete.
 
-``prune`` chooses a sync's deletes, and ``grace`` postpones some. ``plan`` orders them, and finds those that are
-blocked. The other modules keep an object whole until its delete is made: ``containment`` keeps its parts, ``unlinks``
-keeps the links to it, and ``excluded`` does the same for a row that a filter excludes. ``composition`` tells them what
-the schema says about parts.
+Start reading with ``prune``, which chooses the objects that a sync deletes. ``grace`` postpones deletes until their
+grace period ends. ``plan`` puts the deletes in order, and finds the deletes that other objects block.
+
+Three modules keep an object intact until it is actually deleted:
+
+* ``containment`` keeps the object's parts, such as the ports of a device.
+* ``unlinks`` keeps the links that point to the object.
+* ``excluded`` keeps those links when a filter has excluded the object's row.
+
+``composition`` works out from the schema which objects are parts of other objects.
 """

@@ -1,13 +1,17 @@
-"""A port does not use its cable, and so does not block that cable's delete (ADR 0030).
+"""Allow a cable to be deleted while ports are still connected to it (ADR 0030).
 
-Suppose that a sync or a document deletes the cable between sw1 and sw2. In the schema, each port refers to the cable as
-a device refers to its site. Here, those references are ignored, whoever has made them. There are two exceptions:
+Normally, an object cannot be deleted while another object refers to it. For example, a device blocks the delete of its
+site. In the schema, a port refers to its cable in the same way, so the port would block the delete of the cable.
 
-* Another source claims the link. To delete the cable would overwrite that source's value.
-* The plan has a value for the port's own end. If that is still the cable, it blocks the delete. If it is not, the
-  port's update removes the link, and the delete follows that update.
+Suppose that a sync or a document deletes the cable between sw1 and sw2. The planner ignores the references from the two
+ports to the cable, no matter who created them. There are three exceptions:
 
-If sw1 is to be deleted too, its port keeps its reference. The cable therefore stays for as long as sw1 does.
+* Another source supplies the link between the port and the cable. The link blocks the delete, because deleting the
+  cable would overwrite that source's value.
+* The plan itself sets the port's cable field. If the field still names this cable, the delete is blocked. Otherwise,
+  the port is updated first to remove the link, and the cable is deleted afterwards.
+* Switch sw1 is to be deleted too. The reference from its port then still counts, so that the cable is not deleted
+  unless sw1 is deleted as well.
 """
 
 from __future__ import annotations
@@ -38,7 +42,7 @@ def omit_cable_ends(context: PlanningContext, matches: Matches, graph: DeleteGra
 
 
 def find_replaced_cables(graph: DeleteGraph, objects: Sequence[DeclaredObject]) -> set[str]:
-    """Return the ids of the cables in a graph that have a port which a declared cable takes.
+    """Return the ids of the cables in a graph that lose a port to a declared cable.
 
     A cable to which a declared object still refers is not replaced, because it cannot be deleted.
     """

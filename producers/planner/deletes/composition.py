@@ -1,10 +1,15 @@
-"""What a schema says about how objects are put together (ADR 0030). Only shapes count, never the names of kinds.
+"""Work out from the schema which objects are parts of other objects (ADR 0030).
 
-* A port is a *component*: it must have a device, which is its parent, is part of its key, or deletes it.
-* The device *has components*.
-* An address or a cable is *lone*, because it is neither. Its link to a port or a device is an *assignment*.
-* A *cable* is a lone object that only connects ports. It lists them, and each has room for one cable. Unlike
-  a platform, it can list no whole device. Unlike a site or a VLAN, nothing else can refer to it.
+The classification uses only the relationships in the schema, and never the names of kinds.
+
+* A *component*, such as a port, has a mandatory link to another object, such as a device. In addition, the device must
+  be the port's parent, or be part of the port's key, or cascade its delete to the port.
+* The device in this example *has components*.
+* A *standalone* object, such as an IP address or a cable, is not a component and has no components. A link from a
+  standalone object to a port or a device is called an *assignment*.
+* A *cable* is a standalone object whose only purpose is to connect ports. A cable has a list of ports, and each port
+  can have at most one cable. A platform does not count as a cable, because its list can contain whole devices. A site
+  or a VLAN does not count either, because other relationships can refer to it too.
 """
 
 from __future__ import annotations
@@ -26,7 +31,7 @@ class Composition:
         self._is_cable = cache(self._connects_ports)
 
     def is_assignment(self, link: Link) -> bool:
-        """Return whether a link leads from a lone object, such as an address or a service, to a port or a device."""
+        """Return whether a link leads from a standalone object, such as an address or service, to a port or device."""
         return self._is_standalone(link.holder.kind) and not self._is_standalone(link.peer.kind)
 
     def is_cable_end(self, link: Link) -> bool:
@@ -34,7 +39,7 @@ class Composition:
         return self.is_exclusive_member(link) and self._is_cable(link.holder.kind, link.field, link.peer.kind)
 
     def is_exclusive_member(self, link: Link) -> bool:
-        """Return whether a link is in a list, and its peer can be in one such list or in none."""
+        """Return whether a link is in a list, and its peer can optionally be in at most one such list."""
         end = self._schema.kinds[link.holder.kind].relationships[link.field]
         reverse = self._schema.find_reverse(end, link.peer.kind)
         return end.cardinality == "many" and reverse is not None and reverse.cardinality == "one" and reverse.optional
@@ -56,9 +61,10 @@ class Composition:
         return not self._has_other_purpose(port_end)
 
     def _has_other_purpose(self, port_end: Relationship) -> bool:
-        """Return whether the peer of a port's end requires something else, or something else can refer to it.
+        """Return whether the supposed cable has another mandatory link, or another relationship can refer to it.
 
-        That peer is often a generic, such as ``DcimConnector``. The further links of its kinds then do not matter.
+        The cable is the peer of ``port_end``. If that peer is a generic, such as ``DcimConnector``, the additional
+        links of its subkinds are ignored.
         """
         for kind in self._schema.kinds.values():
             if kind.kind.startswith((TEMPLATE_PREFIX, PROFILE_PREFIX)):  # They repeat the links of other kinds.
@@ -76,7 +82,7 @@ class Composition:
         return not self.is_component(kind) and not self.has_components(kind)
 
     def _is_component(self, kind: str) -> bool:
-        # ``list_parent_links`` would not do: many schemas declare no parents, and only have a cascade or a key.
+        # ``list_parent_links`` is not enough: many schemas declare no parents, and only have a cascade or a key.
         definition = self._schema.node(kind)
         if definition is None:
             return False

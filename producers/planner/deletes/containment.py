@@ -1,16 +1,20 @@
-"""Which objects belong to another, and so stay for as long as that one does (ADR 0030).
+"""Keep the parts of an object in Infrahub until the object itself is deleted (ADR 0030).
 
-A source drops switch sw1 with its port, the port's address and the port's VLAN:
+Suppose that switch sw1 disappears from a source, together with its port, the port's IP address and the port's VLAN:
 
-* The port is a *component* of sw1, and the address is *assigned* to the port. If sw1 stays, because its delete is
-  held, rejected or blocked, so do both.
-* The port only *uses* the VLAN. If that stays, the delete of sw1 is still a question of its own.
+* The port and the address belong to sw1: the port is a *component* of sw1, and the address is *assigned* to the port.
+  If the delete of sw1 awaits approval, is rejected or is blocked, the port and the address are not deleted either.
+* The port only *uses* the VLAN, and does not belong to it. So sw1 can be deleted even if the VLAN stays.
 
-A held or rejected delete also keeps whatever has a mandatory link to its object, as a site keeps its devices
-(:func:`iter_containment_dependencies`). A blocked one keeps only its parts (:func:`find_parts`), or a single device
-made by hand would keep all others of its site.
+The reason why an object stays determines which other objects stay with it:
 
-Both go by the links in Infrahub. Claims would not do, because a grace period ends them long before the delete.
+* If the delete awaits approval or was rejected, every object with a mandatory link to that object stays too. For
+  example, a site keeps its devices. See :func:`iter_containment_dependencies`.
+* If the delete is blocked, only the object's parts stay. For example, one manually created device blocks the delete of
+  its site, but the site's other devices can still be deleted. See :func:`find_parts`.
+
+Both functions use the links in Infrahub, rather than the ledger's ownership records. The source gives up ownership when
+a grace period starts, which can be long before the delete.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ from producers.planner.model import Dependency, PlanningContext
 
 
 def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str]]:
-    """Return for each root the other roots that are in its cascade, or are assigned to an object in there."""
+    """Return for each root the other roots that are in its cascade, or are assigned to a member of the cascade."""
     cascades = {root: graph.get_cascade(root) for root in roots}
     removed_by = defaultdict(set)  # The roots that have each node in their cascades.
     for root, cascade in cascades.items():
@@ -53,9 +57,9 @@ def find_parts(graph: DeleteGraph, roots: Collection[str]) -> dict[str, list[str
 
 
 def iter_containment_dependencies(context: PlanningContext, content: PlanContent) -> Iterator[Dependency]:
-    """Yield that a sync deletes an object, or starts its grace period, only along with those to which it belongs.
+    """Yield dependencies that make an object's delete, or the start of its grace period, wait for its container.
 
-    Otherwise a person could reject the loss of a device, and its ports and addresses would still go a week later.
+    Otherwise a person could reject the loss of a device, and its ports and addresses would still be deleted later.
     """
     composition = Composition(context.schema)
     released = [change.target for change in content.changes if change.starts_grace_period]
@@ -95,5 +99,5 @@ def _belongs_to_peer(context: PlanningContext, composition: Composition, link: L
     # An address belongs to its port, and a device to its rack. A port has its device, and only uses a VLAN.
     if composition.is_component(link.peer.kind) and not composition.is_component(link.holder.kind):
         return True
-    # The link can be a value of the peer, as the ends of a cable are. If that stays, it must not lose them.
+    # The link can be mapped on the peer, as the ends of a cable are. A cable that stays must not lose its ends.
     return reverse is not None and mapping.has_field(link.peer.kind, reverse.name)

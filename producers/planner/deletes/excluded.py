@@ -1,11 +1,11 @@
-"""What follows at the destination when a filter excludes a row that others refer to.
+"""Decide what happens in Infrahub when a filter excludes a row that other rows refer to.
 
-Suppose that sw1 was synced, and now gets the tag ``no-sync``. Its port eth0 is excluded with it, but the row of cable
-c1 still lists that port.
+Suppose that switch sw1 has been synced, and now gets the tag ``no-sync``, which a filter excludes. Its port eth0 is
+excluded too. However, the row of cable c1 still lists that port.
 
-* If the sync prunes, the deletes of sw1 and eth0 are held, because the source still has both. The cable is planned
-  without the port, exactly as if the source had deleted that.
-* If the port stays, so does its link to the cable. A link to it that does not exist yet is not made.
+* If the sync prunes, the plan deletes sw1 and eth0. These deletes wait for approval, because both objects still exist
+  in the source. The cable is planned without the port, exactly as if the port had been deleted from the source.
+* If the port stays in Infrahub, its existing link to the cable stays too. The plan creates no new link to the port.
 """
 
 from __future__ import annotations
@@ -58,10 +58,11 @@ def resolve_exclusions(context: PlanningContext, index: PeerIndex, matches: Matc
 
 
 def protect_waiting_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:
-    """Return the matches with the nodes among the ``protected`` ones whose rows wait for the schema extension.
+    """Return the matches with ``protected`` extended by the nodes whose rows wait for the schema extension.
 
-    Those are the nodes that the waiting entries have synced so far, and those whose rows a filter may have passed on
-    to such an entry. A filter may also have ended a placeholder, because a skipped row now has a real peer that waits.
+    These are the nodes that the waiting entries have synced so far, and the nodes whose rows a filter may have passed
+    on to a waiting entry. A placeholder is protected too if a filter excludes it because a skipped row now has a real
+    peer, and that peer waits for the extension.
     """
     waiting = context.sync.waiting
     if not waiting.row_sets:
@@ -79,7 +80,7 @@ def protect_waiting_nodes(context: PlanningContext, index: PeerIndex, matches: M
 
 
 def iter_parent_dependencies(context: PlanningContext, matches: Matches, deletes: DeletePlan) -> Iterator[Dependency]:
-    """Yield that the delete of a port needs that of its excluded device, even if the schema has no cascade."""
+    """Yield dependencies of a port's delete on its excluded device's delete, even if the schema has no cascade."""
     for node in matches.unmatched:
         if node.id not in deletes.removed:
             continue
@@ -102,7 +103,7 @@ def _find_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, ro
 
 
 class _LinkResolver:
-    """Decides what a row says in the fields in which it refers to excluded rows."""
+    """Decides which peers a row gets in the fields that refer to excluded rows."""
 
     def __init__(self, context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> None:
         self._context = context
@@ -116,7 +117,7 @@ class _LinkResolver:
         peers = dict(row.peers)
         for name in sorted({peer.field for peer in row.excluded_peers}):
             others = peers.pop(name, ())
-            if name in self._problems.get_incomplete_fields(row.record):  # A bad link already keeps those that exist.
+            if name in self._problems.get_incomplete_fields(row.record):  # A bad link already keeps existing links.
                 if others:
                     peers[name] = others
                 continue
@@ -160,7 +161,7 @@ class _LinkResolver:
         return tuple(kept) if loses_peer or has_all_links else None
 
     def _leave_alone(self, row: Row, name: str, excluded: Sequence[ExcludedRow]) -> None:
-        # If filters divide ports among kinds, nothing shows which of them was meant to take the row.
+        # If filters divide the ports among several kinds, it is unknown which filter was meant to accept the row.
         causes = excluded if excluded[0].ancestor is None else excluded[:1]
         filters = " and ".join(cause.describe_filter() for cause in causes)
         reason = f"{name} refers to a row that is excluded by {filters}"

@@ -1,16 +1,19 @@
-"""The grace period: which deletes are postponed, and until when (ADR 0030).
+"""Postpone deletes until their grace period has ended (ADR 0030).
 
-Suppose that a sync has ``prune_after: 7d``. It drops site ams on the 1st, and its last device sw1 on the 3rd:
+Suppose that a sync has ``prune_after: 7d``. Site ams disappears from the source on 1 May, and its last device sw1
+disappears on 3 May:
 
-* On the 1st, the plan releases ams. No event has recorded that yet, so the due date is ``AFTER_RELEASE``.
-* Until the 8th, ams is no candidate for deletion, and nothing is read about it.
-* From the 8th it is due, but sw1 refers to it. Nothing else blocks the delete, so ams takes the date of sw1 instead of
-  becoming a problem. That is also so if another source has dropped sw1, and has a grace period.
-* From the 10th, both are deleted.
+* On 1 May, the plan releases the source's ownership of ams. The grace period starts when the ledger records this
+  release. That time is not yet known during planning, so the due date is the placeholder ``AFTER_RELEASE``.
+* Until 8 May, the planner does not try to delete ams, and does not read what the delete would affect.
+* From 8 May, the delete of ams is due, but sw1 still refers to ams. If nothing else blocks the delete, no problem is
+  reported. Instead, the delete is postponed until sw1 is due. This also applies if sw1 is in the grace period of
+  another source.
+* From 10 May, both objects are deleted.
 
-Due dates are text, as in ``CoverageLine.due_at``. A later one sorts after an earlier one.
+Due dates are strings that sort chronologically, as in ``CoverageLine.due_at``.
 
-The period starts at the event that records the release. A plan cannot contain the current time, because the same data
+The grace period cannot start at the time of planning. A plan must not contain the current time, because the same data
 must always produce the same plan (A77).
 """
 
@@ -31,7 +34,7 @@ DueDates = Mapping[str, str]
 
 
 def find_due_dates(context: PlanningContext, node_ids: Iterable[str]) -> dict[str, str]:
-    """Return the dates of those nodes whose grace period has yet to end. This source must have no row for them.
+    """Return the due dates of the nodes that are still in a grace period. This source must have no row for them.
 
     Each node has the period of the source that was the last to map it.
     """
@@ -56,7 +59,7 @@ def find_due_dates(context: PlanningContext, node_ids: Iterable[str]) -> dict[st
 
 
 def inherit_due_dates(graph: DeleteGraph, plan: DeletePlan, in_grace: DueDates) -> dict[str, str]:
-    """Return the latest date among the nodes that block each blocked delete, directly or not, if any has one."""
+    """Return for each blocked delete the latest due date among its direct and indirect blockers, if there is one."""
     blocks: dict[str, set[str]] = defaultdict(set)
     for root, blockers in plan.blockers.items():
         for blocker in blockers:

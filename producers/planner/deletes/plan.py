@@ -1,12 +1,18 @@
-"""The order of executed deletes, and what blocks them (ADR 0030).
+"""Put the deletes of a plan in order, and find the deletes that are blocked (ADR 0030).
 
-:func:`plan_deletes` takes the nodes that a sync, a document or a revert wants to delete, called *roots*, and gives a
-:class:`DeletePlan`. Infrahub deletes the *cascade* of a node with it, such as the interfaces of a device, and silently
-drops optional references to them. A root is therefore *blocked* if its cascade contains an object that must stay, or if
-an object that stays refers to it.
+The objects that a sync, a document or a revert wants to delete are called *roots*. :func:`plan_deletes` takes the roots
+and returns a :class:`DeletePlan`.
 
-For example, the roots are a device and its site. The device goes first, with its interfaces, because it refers to the
-site. If one of those interfaces must stay, the device is blocked, and then the device blocks the site.
+A delete in Infrahub has two side effects. Infrahub also deletes the object's *cascade*, such as the interfaces of a
+device. It also silently removes optional references to all the deleted objects. The planner therefore *blocks* the
+delete of a root in two cases:
+
+* The cascade contains an object that must stay.
+* An object that stays refers to the root or to an object in the cascade.
+
+For example, suppose that the roots are a device and its site. The device refers to the site, so the device and its
+interfaces are deleted first. If one interface must stay, the device cannot be deleted. The device then blocks the
+delete of the site too.
 """
 
 from __future__ import annotations
@@ -143,7 +149,7 @@ def _apply_writes(graph: DeleteGraph, drafts: Sequence[Draft]) -> DeleteGraph:
 
 
 def _find_unlinking_writes(graph: DeleteGraph, drafts: Sequence[Draft]) -> dict[str, set[str]]:
-    """Return the ids of the writes that must let go of each node before it is deleted."""
+    """Return the ids of the writes that must unlink each node before it is deleted."""
     writes: dict[str, set[str]] = defaultdict(set)
     for draft in drafts:
         for link in _list_removed_links(graph, draft):
@@ -243,7 +249,8 @@ _Schedule = tuple[list[list[Cascade]], dict[str, str]]
 def schedule_deletes(graph: DeleteGraph, roots: Iterable[str], explain_kept: ExplainKept) -> _Schedule:
     """Return the order of some deletes, referrers first, and why the others are blocked.
 
-    ``graph`` has the links as they will be when the deletes start. A root in the cascade of another shares its fate.
+    ``graph`` has the links as they will be when the deletes start. A root that is in the cascade of another root is
+    deleted or blocked together with that root.
     """
     cascades = {root: graph.get_cascade(root) for root in sorted(roots)}
     blocked: dict[str, str] = {}
@@ -256,7 +263,7 @@ def schedule_deletes(graph: DeleteGraph, roots: Iterable[str], explain_kept: Exp
 
 
 def _try_to_delete_all(graph: DeleteGraph, cascades: Mapping[str, Cascade], explain_kept: ExplainKept) -> _Schedule:
-    """Return the tiers of all roots, or else no tiers, and the roots that are blocked even if all others go."""
+    """Return the tiers of all roots. If some roots are blocked even when all others are deleted, return only those."""
     deleted_ids = {member for cascade in cascades.values() for member in cascade}
     blocked = {}
     for root, cascade in cascades.items():
@@ -302,7 +309,7 @@ def _include_inner_roots(
 def find_outer_causes(graph: DeleteGraph, blocked: Collection[str]) -> dict[str, RootCause]:
     """Return the cause of the outermost delete for each blocked root that is a part of another.
 
-    A blocked device is thus one problem, and not a second one for its interfaces.
+    A blocked device and its interfaces are thus reported as a single problem.
     """
     causes: dict[str, RootCause] = {}
     parts = find_parts(graph, blocked)
@@ -314,11 +321,11 @@ def find_outer_causes(graph: DeleteGraph, blocked: Collection[str]) -> dict[str,
     return causes
 
 
-# The order of the others
+# The order of the deletes that are not blocked
 
 
 def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> _Schedule:
-    """Carry out the deletes on a copy of the graph, tier by tier. The roots that can never go are blocked."""
+    """Simulate the deletes on a copy of the graph, tier by tier. Roots that can never be deleted are blocked."""
     simulated = graph.copy()
     remaining = list(roots)
     tiers = []
@@ -335,7 +342,7 @@ def _simulate_deletes(graph: DeleteGraph, roots: Collection[str]) -> _Schedule:
 
 
 def _find_ready_cascades(graph: DeleteGraph, cascades: Sequence[Cascade]) -> list[Cascade]:
-    """Return the cascades whose turn it is, and that Infrahub would delete now."""
+    """Return the cascades that come next in the order, and that Infrahub would agree to delete now."""
     unreferenced = _find_unreferenced(graph, _pick_disjoint(cascades))
     return [cascade for cascade in unreferenced if not _list_mandatory_references(graph, cascade)]
 
@@ -363,7 +370,7 @@ def _pick_disjoint(cascades: Iterable[Cascade]) -> list[Cascade]:
 
 
 def _find_unreferenced(graph: DeleteGraph, cascades: list[Cascade]) -> list[Cascade]:
-    """Return the cascades that no other one refers to, except in a cycle, such as that of a device and its address."""
+    """Return the cascades that no other cascade refers to, except within a cycle, such as a device and its address."""
     import networkx as nx  # It is slow to import, and most plans delete nothing.
 
     root_of = {member: cascade[0] for cascade in cascades for member in cascade}
@@ -378,7 +385,7 @@ def _find_unreferenced(graph: DeleteGraph, cascades: list[Cascade]) -> list[Casc
 
 
 def _list_mandatory_references(graph: DeleteGraph, cascade: Cascade) -> list[Link]:
-    """Return the references because of which Infrahub would refuse to delete a cascade."""
+    """Return the references that would make Infrahub refuse to delete a cascade."""
     return [link for link in graph.find_references(cascade) if not graph.get_relationship(link).optional]
 
 

@@ -1,26 +1,30 @@
-"""Which nodes a sync deletes (ADR 0030). ``plan`` then finds their order, and what blocks them.
+"""Choose the objects that a sync deletes (ADR 0030).
 
-A node is *dropped* if this source was the last to map it, and no row describes it or refers to it any more. Suppose
-that the source has dropped the devices sw1 and sw2, and that a new device takes the unique serial number of sw2:
+An object is *dropped* if this source was the last to have a row for it, and no row describes it or refers to it any
+more. Suppose that devices sw1 and sw2 are dropped, and that a new device takes the unique serial number of sw2:
 
-* With ``--prune``, both are candidates for deletion.
-* Without it, only sw2 is, because a write *replaces* it: the write takes its key, a unique value or a peer. A guard
-  holds such a delete for a person.
+* With ``--prune``, both sw1 and sw2 are candidates for deletion.
+* Without ``--prune``, only sw2 is a candidate, because the new device *replaces* it. That delete waits for approval. In
+  general, a write replaces an object if it takes the object's key, a unique value or a linked object.
 
-A replaced node is usually dropped, but a *displaced* one need not be. That is a node whose key a renamed row takes. It
-is a candidate even if it must stay, so that the plan reports its delete as blocked, which explains the skipped rename.
-It counts as dropped even if another source was the last to map it, because that one cannot delete it while it has
-children of this source. A person must confirm that delete.
+An object is *displaced* if another object is renamed and takes its key. A displaced object is a candidate even if it
+must stay. The plan then reports a blocked delete, which tells the user why the rename is skipped.
 
-An *adopted* node existed before any source mapped it. Without ``--prune-adopted``, it is deleted only if it is
-replaced, and a person must then confirm that. Otherwise it stays, and blocks any delete that cascades to it. With
-``prune_adopted`` in a ``[[sync]]``, it is pruned like any other node, but every delete that removes it is held.
+A displaced object also counts as dropped if its last row came from another source. The other source cannot delete the
+object while this source has children under it, such as the ports of a device. This source therefore plans the delete,
+and a person must approve it.
 
-With ``prune_after``, a dropped node that is not replaced becomes a candidate only when it is due (see ``grace``). A
-replaced one goes *early*, but only together with the write that replaces it.
+An object is *adopted* if it existed in Infrahub before any source synced it. Without ``--prune-adopted``, an adopted
+object is deleted only if a write replaces it and a person approves. Otherwise the object stays, and blocks any delete
+that would cascade to it. With ``prune_adopted`` in a ``[[sync]]``, adopted objects are pruned too, but their deletes
+always wait for approval.
 
-:func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` turns them
-into deletes. It can be called again when more rows have been skipped, which can only take deletes away.
+With ``prune_after``, a dropped object becomes a candidate only when its grace period has ended (see ``grace``). The
+exception is a replaced object. It is deleted *early*, but only together with the write that replaces it.
+
+:func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` passes them
+to the ``plan`` module, which orders the deletes and finds the blocked ones. :func:`plan_prune` can be called again
+after more rows have been skipped. Such a call can remove deletes, but never adds any.
 """
 
 from __future__ import annotations
@@ -53,13 +57,13 @@ class Prune:
 
     Attributes:
         graph: The candidates with their cascades and links, as they were read.
-        dropped: All nodes that the source has dropped. A cascade may include one that is not a candidate itself.
-        replaced: The nodes that must make room for a write, with the dropped nodes that must go along with them.
+        dropped: All nodes that the source has dropped. A cascade may include a dropped node that is not a candidate.
+        replaced: The nodes that block a write, and the dropped nodes that must be deleted with them.
         candidates: The replaced nodes and, with ``--prune``, the dropped ones that are due and not protected.
         not_due: The nodes that will be candidates when their grace period ends.
-        in_grace: The nodes of any source that are in their grace period, and in the way of a candidate.
+        in_grace: The nodes of any source that are in their grace period, and block a candidate.
         early: The replaced nodes that would otherwise be in ``not_due``.
-        early_by_write: Those of them that each write needs out of its way.
+        early_by_write: The ``early`` nodes that must be deleted before each write.
     """
 
     graph: DeleteGraph
@@ -122,7 +126,8 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
         return DeletePlan()
     plan = _plan_candidates(context, diff, prune, problems)
 
-    # A node keeps its period if no remaining write replaces it. A blocked one stays as it is, to explain the skip.
+    # A node keeps its grace period if no remaining write replaces it. A blocked delete stays in the plan, to explain
+    # why the write is skipped.
     needless = prune.early.keys() & plan.removed.keys()
     for draft in diff.list_planned_drafts(problems):
         needless.difference_update(prune.early_by_write.get(draft, ()))
@@ -134,7 +139,7 @@ def plan_prune(context: PlanningContext, diff: Diff, prune: Prune, problems: Pro
 
 
 def iter_early_delete_dependencies(prune: Prune, drafts: Sequence[Draft]) -> Iterator[Dependency]:
-    """Yield that an early delete needs the writes for which it makes room, so that it is held or rejected with them."""
+    """Yield the dependencies of each early delete on the writes that cause it, so that they are decided together."""
     for draft in drafts:
         for node_id in prune.early_by_write.get(draft, ()):
             yield Dependency(dependent=TargetId(node_id), prerequisite=draft.operation.target)
@@ -156,8 +161,8 @@ def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problem
             return "is in its grace period"
         return None
 
-    # A node that a skipped row may describe stays, and needs no mention unless it is displaced. That one remains a
-    # root, so that ``explain_kept`` blocks its delete and the plan says why the rename is skipped.
+    # A node that a skipped row may describe is not deleted or reported. The exception is a displaced node, which
+    # remains a root, so that ``explain_kept`` blocks its delete and the plan says why the rename is skipped.
     roots = (prune.candidates - skipped) | (prune.replaced & diff.matches.displaced)
     drafts = diff.list_planned_drafts(problems)
     postponed = {node_id: due_at for node_id, due_at in prune.not_due.items() if node_id not in skipped}
@@ -205,7 +210,7 @@ def is_adopted(context: PlanningContext, node_id: str) -> bool:
 def _find_blocking_nodes(
     context: PlanningContext, diff: Diff, drafts: Sequence[Draft], dropped: Set[str]
 ) -> dict[Draft, set[str]]:
-    """Return the nodes that each draft displaces, and the dropped ones for whose deletes it would wait, if any."""
+    """Return for each draft the nodes that it displaces, and the dropped nodes that must be deleted before it."""
     awaited: Mapping[Draft, Mapping[NodeRecord, str]] = {}
     if dropped and drafts:
         awaited = find_preconditions(context, diff, dropped, Problems()).awaited_deletes  # Its errors come again later.
@@ -239,7 +244,7 @@ def _include_attached(
 def _group_early_nodes(
     graph: DeleteGraph, blocking: Mapping[Draft, Set[str]], replaced: Set[str], early: DueDates
 ) -> dict[Draft, set[str]]:
-    """Return the ``early`` nodes that are in the way of each write, or must go along with a node that is."""
+    """Return the ``early`` nodes that block each write, or that must be deleted together with a blocking node."""
     if not early:
         return {}
     attached = {}
@@ -273,7 +278,7 @@ def _find_blocked_by_grace(
 ) -> DueDates:
     """Return the dates of the roots that are blocked now, but not once the nodes in a grace period are gone.
 
-    A replaced node is never among them. A write is skipped with its delete, and that remains a problem.
+    Replaced nodes are never included. Their blocked deletes cause a write to be skipped, which must remain a problem.
     """
     if not prune.in_grace:
         return {}
@@ -292,10 +297,11 @@ def _find_blocked_by_grace(
 def _read_graph(
     context: PlanningContext, matches: Matches, read_cascades: ReadCascades, node_ids: Set[str]
 ) -> DeleteGraph:
-    """Read some nodes with their cascades, but without the references to them that block no delete.
+    """Read some nodes with their cascades, leaving out the references that do not block a delete.
 
-    A port does not block the delete of its cable. Neither does a device that of its rack, if the rack's row has listed
-    it, nor an address that of an interface to which only an ``update_only`` entry has linked it.
+    A port does not block the delete of its cable. A device does not block the delete of its rack if the link came from
+    the rack's row. An address does not block the delete of an interface if only an ``update_only`` entry has linked
+    them.
     """
     nodes = context.destination.nodes
     graph = read_cascades([PeerPointer(nodes[node_id].kind, node_id) for node_id in node_ids])
@@ -328,8 +334,8 @@ def _is_enrichment(context: PlanningContext, link: Link) -> bool:
 
 
 def _is_made_by_this_source(context: PlanningContext, link: Link) -> bool:
-    """Return whether this source alone claims a link or, if none does, whether it is in a baseline."""
-    sources: set[str] = set()  # Those that claim the link, on either end.
+    """Return whether only this source claims a link. For an unclaimed link, return whether it is in a baseline."""
+    sources: set[str] = set()  # The sources that claim the link, on either end.
     for holder, name, peer in link.list_ends(context.schema):
         if state := context.claims.get(holder.id):
             sources.update(state.list_linking_sources(name, peer.id))

@@ -1,15 +1,18 @@
-"""What follows from a delete shares its fate (ADR 0030).
+"""Keep the links to an object until the object is actually deleted (ADR 0030).
 
-Somebody deletes switch sw1 in NetBox, which keeps its cable with one end. The cable's row now asks for two *unlinks*:
-its ends lose the port of sw1, and its name loses the words ``sw1:eth0``. Nobody wants either without the delete.
+Suppose that somebody deletes switch sw1 in NetBox. NetBox keeps the switch's cable, which now has only one end. The
+cable's row therefore changes in two ways: the port of sw1 disappears from the cable's ends, and ``sw1:eth0`` disappears
+from the cable's name. These changes are called *unlinks*. They should reach Infrahub only if sw1 is deleted there.
 
-* If the plan has the delete, the cable's update and the delete need each other. They are applied, held, proposed or
-  skipped together.
-* If the delete is in a grace period, blocked or rejected, the pipeline plans again as if the row still had that link
-  and that name. The cable's other fields then keep syncing, for however long that lasts.
-* It does the same if a new switch has the row id of sw1, until a person has decided whether that is a rename.
+* If the plan deletes sw1, the cable's update and the delete depend on each other. They are applied, held for approval,
+  proposed or skipped together.
+* If the delete is in a grace period, is blocked or was rejected, the planner runs again as if the cable's row still had
+  the old link and name. The cable's other fields continue to sync in the meantime.
+* If a new switch has the row id that sw1 had, sw1 may only have been renamed. The cable keeps its old link and name
+  until a person has approved or rejected the rename.
 
-A link that moves to another peer is no unlink. Neither is one to a node that this sync would not delete anyway.
+Moving a link to another object does not count as an unlink. Removing a link counts only if this sync wants to delete
+the linked object.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ _CABLE_ENDS = 2
 
 
 class Unlinks(NamedTuple):
-    """The unlinks that a round of planning has found: those whose deletes it plans, and the others."""
+    """The unlinks from one round of planning. An unlink is ``planned`` if its delete is, and otherwise ``skipped``."""
 
     planned: Sequence[Unlink] = ()
     skipped: Sequence[SkippedUnlink] = ()
@@ -80,7 +83,7 @@ def find_unlinks(
             peer = context.destination.nodes[unlink.peer.id]
             reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
             delays_new_peers = loss is _Loss.UNCLEAR
-            # The link to a kept object is settled, unless it keeps out a peer that the source asks for.
+            # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
             disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition
             skipped.append(SkippedUnlink(unlink, reason, disposition, delays_new_peers=delays_new_peers))
         elif unlink.peer.id in delete_plan.removed:
@@ -91,10 +94,10 @@ def find_unlinks(
 def list_unlink_dependencies(
     context: PlanningContext, drafts: Sequence[Draft], planned: Sequence[Unlink]
 ) -> list[Dependency]:
-    """Return that each planned unlink and its delete need each other."""
+    """Return mutual dependencies between each planned unlink and its delete."""
     if not planned:
         return []
-    # If a port moves into a LAG whose update waits, it must stay in its former LAG for as long.
+    # If a port moves into a LAG whose update waits, the port must stay in its former LAG in the meantime.
     former_lists = _find_former_lists(context, drafts)
     dependencies = []
     for unlink in planned:
@@ -104,21 +107,21 @@ def list_unlink_dependencies(
     return dependencies
 
 
-# What does an update give up?
+# Which links does an update remove?
 
 
 class _Loss(Enum):
-    """What it means that a relationship no longer has a peer."""
+    """The reason why a relationship loses a peer."""
 
     REMOVED = auto()
     MOVED = auto()
     """A new peer takes its place."""
     UNCLEAR = auto()
-    """A new peer takes its place or another one, and the list does not say which."""
+    """A new peer was added, but the list does not show whether it replaces this peer."""
 
 
 class _LossClassifier:
-    """Tells the links that an update removes from those that it moves to another peer."""
+    """Distinguishes the links that an update removes from the links that it moves to another peer."""
 
     def __init__(
         self, context: PlanningContext, matches: Matches, dropped: DroppedNodes, doubted: Container[str]
@@ -130,7 +133,7 @@ class _LossClassifier:
         self._composition = Composition(context.schema)
 
     def find_unlinks(self, draft: Draft, node: NodeRecord) -> dict[Unlink, _Loss]:
-        """Return the links that the update of a node gives up, apart from those that clearly move."""
+        """Return the links that the update of a node removes, except links that clearly move to another peer."""
         unlinks = {}
         for name in draft.list_changed_links():
             if name in draft.row.ref.identity:
@@ -152,7 +155,7 @@ class _LossClassifier:
     def _classify(self, link: Link, peers: _Peers) -> _Loss:
         end = self._context.schema.kinds[link.holder.kind].relationships[link.field]
         limit = 1 if end.cardinality == "one" else end.max_count
-        # A new tag replaces no other, and neither does a new device among those of a platform.
+        # A new tag does not replace another tag, and a platform's new device does not replace another device.
         is_part = self._composition.is_exclusive_member(link) and not self._composition.is_composite(link.peer.kind)
         is_replaceable = bool(limit) or is_part
         if not peers.gained or not is_replaceable:
@@ -165,7 +168,7 @@ class _LossClassifier:
         if unplaced_count <= 0:
             return _Loss.REMOVED
         is_swap = link.peer in peers.just_dropped and unplaced_count >= len(peers.just_dropped)
-        if is_swap:  # As when one pass finds a switch replaced, and its cables on the new one.
+        if is_swap:  # For example, one pass finds that a switch was replaced and its cables were moved.
             return _Loss.MOVED
 
         # To keep the old port beside the new one would show a connection that may never have existed.
@@ -182,7 +185,7 @@ class _Peers(NamedTuple):
 
     Attributes:
         dropped: The lost peers that the sync wants to delete.
-        just_dropped: Those of them that the source still had in its last pass.
+        just_dropped: The dropped peers that the source still had in its last pass.
     """
 
     before: Set[PeerPointer]
@@ -194,7 +197,7 @@ class _Peers(NamedTuple):
 
 
 def _find_former_lists(context: PlanningContext, drafts: Sequence[Draft]) -> dict[str, set[str]]:
-    """Return for each updated node the others whose lists give up a member to it, by node id."""
+    """Return for each updated node the nodes from whose lists it takes a member, by node id."""
     composition = Composition(context.schema)
     former_holders, gains = {}, []
     for draft in drafts:
@@ -253,7 +256,7 @@ class DroppedNodes:
         context = self._context
         if not context.records_deletes or not self.is_dropped(node_id):
             return False
-        # A pass without --prune, or an invalid row that might be the node's, changes nothing about its fate.
+        # A requested delete is still wanted in a pass without --prune, or if an invalid row might describe the node.
         if node_id in self.requests:
             return True
         if is_protected_as_adopted(context, node_id) or node_id in self._still_in_source:
@@ -266,7 +269,7 @@ class DroppedNodes:
         return node_id in self.requests or not self._context.claims.is_mapped(node_id)
 
     def is_in_grace(self, node_id: str) -> bool:
-        """Return whether an earlier pass has started a grace period for a dropped node, and that has yet to end."""
+        """Return whether a dropped node is still in a grace period that an earlier pass has started."""
         due_at = find_due_dates(self._context, [node_id]).get(node_id)
         return due_at not in (None, AFTER_RELEASE)
 
@@ -347,7 +350,7 @@ class _DelayFinder:
 
     @cached_property
     def _rejected(self) -> Mapping[str, _Delay]:
-        """The nodes of the planned deletes that triage will skip: the rejected ones, and those that need them."""
+        """The nodes of the planned deletes that triage will skip, which are rejected deletes and their dependents."""
         plan = self._delete_plan
         needed_by = defaultdict(list)  # By operation id.
         for operation_id, prerequisites in plan.prerequisites.items():
@@ -383,7 +386,7 @@ class _DelayFinder:
 
 
 def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
-    """Return the nodes that have a row only thanks to a doubted id, by node id. A rejection leaves them dropped."""
+    """Return the nodes that match a row only by a suspicious id, by node id. A rejection leaves them dropped."""
     if not matches.holds.writes:
         return {}
     source_refs = {row.source_ref for row in matches.rows}
@@ -405,7 +408,7 @@ def _describe_request(held: HeldChange) -> _Delay:
 
 
 def skip_unlinks(matches: Matches, skipped: Sequence[SkippedUnlink]) -> Matches:
-    """Return the matches with further skipped unlinks, and with the old names of the rows that those would rename."""
+    """Return the matches with additional skipped unlinks. Rows that these unlinks would rename keep their old names."""
     identifiers = defaultdict(list)
     for item in skipped:
         row = matches.rows_by_node[item.unlink.node.id]
@@ -417,7 +420,7 @@ def skip_unlinks(matches: Matches, skipped: Sequence[SkippedUnlink]) -> Matches:
 
 
 def keep_unlinked_peers(context: PlanningContext, resolution: Resolution) -> Resolution:
-    """Return the objects with the peers and names of their skipped unlinks. What the source has claimed, it keeps."""
+    """Return the objects with the peers and names of their skipped unlinks. The source keeps its existing claims."""
     matches = resolution.matches
     if not matches.skipped_unlinks:
         return resolution
@@ -441,8 +444,8 @@ def keep_unlinked_peers(context: PlanningContext, resolution: Resolution) -> Res
 
 
 def _has_claimed_link(context: PlanningContext, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
-    # While the node's own delete waited, the source was silent about its links. If the row returns and its claim gave
-    # one of them up, the whole update would need the peer's delete.
+    # While the node's own delete waited, its links were unstated. If the row returned and its claim released one of
+    # these links, the whole update would depend on the peer's delete.
     previous = context.claims.get_own_claim(node.id)
     is_in_claim = previous is not None and previous.links_to(name, peer.id)
     return is_in_claim or context.claims.has_own_link(node, name, peer)

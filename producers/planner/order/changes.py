@@ -1,15 +1,22 @@
-"""Ordering: decide which changes can be made together, and give each operation its tier.
+"""Decide which changes can be made together, and put their operations in order.
 
-Leaving one change out can make another impossible. Suppose that device sw1 moves from site ams to the new
-site fra, and that site lon takes a unique value of ams, which the source has dropped. If the row of fra is invalid:
+Skipping one change can make another change impossible. Suppose that a plan has four changes:
 
-1. sw1 needs fra, so it is skipped before the first attempt.
-2. That attempt finds that sw1 stays in ams, which blocks the delete of ams. The write of lon waits for that delete, so
-   the attempt returns this *obstacle* instead of an order.
-3. lon is skipped, with all rows that need it. The second attempt orders the rest.
+* Create site fra.
+* Move device sw1 from site ams to fra.
+* Delete ams.
+* Give site lon a unique value that currently belongs to ams.
 
-:func:`_attempt_order` changes nothing, and :func:`order_changes` has the loop. The loop ends because every obstacle
-belongs to a remaining draft, which is then skipped for good. Each attempt thus has fewer drafts than the one before.
+If the row of fra is invalid, ordering takes two attempts:
+
+1. The move of sw1 depends on fra, so it is skipped before the first attempt.
+2. The first attempt finds that ams cannot be deleted, because sw1 stays there. So lon cannot take the unique value. The
+   attempt returns this *obstacle* instead of an order.
+3. The write of lon is skipped, together with all rows that depend on it. The second attempt orders any remaining
+   changes.
+
+:func:`_attempt_order` makes one attempt, and has no side effects. :func:`order_changes` calls it in a loop. Every
+obstacle permanently removes a write from the plan, so the loop always ends.
 """
 
 from __future__ import annotations
@@ -54,9 +61,9 @@ class OrderedChanges:
         drafts: The drafts that are not skipped.
         recorded: The deletes that are only recorded.
         delete_plan: The deletes that are executed, blocked or postponed.
-        dependencies: Which operations cannot be applied without which others.
+        dependencies: The dependencies between the operations.
         untouched: The nodes that stay as they are, claims included, because a change to them is skipped.
-        holds: Those of the deletes that make room for a write.
+        holds: The holds on the deletes of replaced nodes.
         blocked_replacements: The rows that are skipped, in this round or an earlier one, because the node that they
             replace cannot be deleted.
     """
@@ -82,7 +89,7 @@ class _Order:
 
 @dataclass(frozen=True, slots=True)
 class _UnmetDependency:
-    """A draft that needs a change which the plan does not make."""
+    """A draft that depends on a change which the plan does not make."""
 
     draft: Draft
     reason: str
@@ -92,7 +99,7 @@ class _UnmetDependency:
 
 @dataclass(frozen=True, slots=True)
 class _CircularDependency:
-    """A draft that waits for itself through other changes. ``subject`` is that of its ``RootCause``."""
+    """A draft that waits for itself through other changes. ``subject`` becomes ``RootCause.subject``."""
 
     draft: Draft
     error: InvalidRowError
@@ -106,9 +113,9 @@ _Obstacle = _UnmetDependency | _CircularDependency
 def order_changes(
     context: PlanningContext, diff: Diff, problems: Problems, blocked_replacements: Set[SourceRecord] = frozenset()
 ) -> OrderedChanges:
-    """Return the operations in tiers, and skip the rows that no order of writes can serve.
+    """Return the operations in tiers, and skip the rows that cannot be written in any order.
 
-    If the pipeline repeats this stage, ``blocked_replacements`` are those of its previous result.
+    If the pipeline repeats this stage, it passes the ``blocked_replacements`` of the previous result.
     """
     context.progress("ordering operations", 0, len(diff.drafts))
     prune = prepare_prune(context, diff, blocked_replacements, problems)
@@ -218,7 +225,7 @@ def _skip_draft(obstacle: _Obstacle, problems: Problems) -> None:
 def _skip_dependents(
     context: PlanningContext, matches: Matches, preconditions: Preconditions, problems: Problems
 ) -> None:
-    """Skip every row that needs the write of a skipped row, directly or not. An optional link is no such need."""
+    """Skip every row that depends, directly or indirectly, on a skipped write. Optional links are not dependencies."""
     pending = [row for row in matches.rows if problems.is_skipped(row.record)]
     if not pending:
         return
@@ -229,7 +236,7 @@ def _skip_dependents(
             waiting[releaser.row].append((draft.row, name))
     while pending:
         skipped = pending.pop()
-        reasons: list[tuple[Row, str]] = []  # The rows that need it, and why.
+        reasons: list[tuple[Row, str]] = []  # The dependent rows, each with a reason.
         if is_unreachable(matches, skipped):
             for row, name in referrers[skipped.ref]:
                 if not context.can_drop_link(row.kind, name):
@@ -273,7 +280,7 @@ def _explain_missing_release(name: str, holder: str) -> str:
 def _diagnose_cycle(
     cycle: Sequence[Draft], matches: Matches, preconditions: Preconditions
 ) -> Iterator[_CircularDependency]:
-    """Yield an error that says what to do for each of some writes that wait for each other."""
+    """Yield an error with advice for each write in a dependency cycle."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
     doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
@@ -288,7 +295,7 @@ def _diagnose_cycle(
         elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
-                next_action="if the rows describe other objects, reject the held renames; "
+                next_action="if the rows describe different objects than before, reject the held renames; "
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
@@ -296,7 +303,8 @@ def _diagnose_cycle(
         elif replaced is not None:
             error = InvalidRowError(
                 f"{replaced.label} is still in use, so it cannot be deleted before its replacement is written: {path}.",
-                next_action="in Infrahub, change the key or unique value that its replacement takes, and plan again",
+                next_action="in Infrahub, change the old object's key or unique value so that the replacement can "
+                "use it, and plan again",
             )
             yield _CircularDependency(draft, error, "replaced while in use")
         else:
@@ -321,7 +329,7 @@ def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
 
 
 def _find_replaced_in_cycle(cycle: Sequence[Draft], preconditions: Preconditions) -> NodeRecord | None:
-    """Return a node whose delete closes a cycle, as when devices move from a site to the one that takes its name."""
+    """Return a node whose delete closes a cycle, as when devices move to a site that takes their old site's name."""
     awaited_writes = {write.draft for draft in cycle for write in preconditions.awaited_writes.get(draft, ())}
     if not awaited_writes.isdisjoint(cycle):  # The drafts swap something, whatever else they wait for.
         return None

@@ -1,8 +1,11 @@
-"""Dependencies: the other changes without which a change would fail, or do something that nobody asked for.
+"""Record the dependencies between the changes of a plan.
 
-A new interface needs the create of its device. The plan records this, so that it can be divided later
-(``ledger.plan.split``): if the device is held, so is the interface. Most needs are the edges by which the operations
-were ordered. This module adds those that have no order, and those of claims.
+A change depends on another change if applying it alone would fail or have an unintended effect. For example, a new
+interface depends on the creation of its device. ``ledger.plan.split`` later uses the dependencies to divide the plan:
+if the device waits for approval, the interface waits too.
+
+Most dependencies come from the graph that was used to order the operations. This module adds the dependencies that do
+not affect the order. It also adds the dependencies of *claims*, which record the values that a source supplies.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ from producers.planner.writes.preconditions import find_preconditions
 
 
 class _Relink(NamedTuple):
-    """That the change ``writer`` adds or removes a link to ``peer``."""
+    """A link to ``peer`` that the change ``writer`` adds or removes."""
 
     writer: TargetId
     peer: TargetId
@@ -51,7 +54,7 @@ def record_dependencies(context: PlanningContext, computed: ComputedPlan) -> Pla
 
 
 def group_dependencies(content: PlanContent, dependencies: Iterable[Dependency]) -> dict[TargetId, list[TargetId]]:
-    """Return the sorted dependencies of each change, except those of objects that the plan does not change."""
+    """Return the sorted dependencies of each change, ignoring dependencies on objects that the plan does not change."""
     targets = content.targets
     deleted_by = {}
     grouped: dict[TargetId, set[TargetId]] = defaultdict(set)
@@ -84,7 +87,7 @@ def _find_relinks(drafts: Sequence[Draft]) -> set[_Relink]:
 def _iter_link_dependencies(
     context: PlanningContext, content: PlanContent, relinks: set[_Relink]
 ) -> Iterator[Dependency]:
-    """Yield that a claim on a link needs the change which makes or removes that link.
+    """Yield dependencies that make a claim on a link wait for the change that adds or removes the link.
 
     That may be the change to the peer. If a site's row lists a device, the site's update writes the link, but it is
     claimed on the device. Recording that claim without the write would make the missing link look like a manual edit.
@@ -98,7 +101,7 @@ def _iter_link_dependencies(
         claimed_peers = map(TargetId, claim.list_peers() if claim else [])
         yield from (Dependency(change.target, peer) for peer in claimed_peers if peer in created)
         is_to_be_deleted = change.target in removed or change.starts_grace_period  # That is up to ``unlinks``.
-        is_pruned = is_to_be_deleted and context.is_sync  # Then ``containment`` says which deletes it needs.
+        is_pruned = is_to_be_deleted and context.is_sync  # ``containment`` adds these dependencies.
         is_let_go = context.claims.is_release(change.claim) and not is_to_be_deleted
         for peer in _list_changed_peers(claim, context.claims.get_own_claim(change.target)):
             is_written_by_peer = _Relink(writer=peer, peer=change.target) in relinks
@@ -106,8 +109,8 @@ def _iter_link_dependencies(
             is_lost_with_peer = peer in removed and not is_written_by_itself  # Only the peer's delete ends the link.
             if is_written_by_peer or (is_lost_with_peer and not is_pruned):
                 yield Dependency(dependent=change.target, prerequisite=peer)
-            # The peer may write the link only once it is taken over. Nor may a cable lose a port that the source
-            # still claims, as it does while a guard doubts that the port's row is gone.
+            # The peer may write a contested link only after this claim has taken it over. Also, a cable must not lose a
+            # port that the source still claims, as happens while a guard holds the port's release.
             if is_written_by_peer and (change.claim.contested or is_let_go):
                 yield Dependency(dependent=peer, prerequisite=change.target)
 
@@ -115,8 +118,9 @@ def _iter_link_dependencies(
 def _find_cables_of_new_ports(context: PlanningContext, content: PlanContent, relinks: set[_Relink]) -> set[Dependency]:
     """Return the dependencies that a new port would have only because its claim names the cable that lists it.
 
-    Without them, the port arrives with its switch. If the cable stays behind, ``drop_unwritten_links`` takes it out of
-    that claim. A LAG differs from a cable in being a component itself.
+    Without these dependencies, the port is created with its switch. If the cable is held or skipped,
+    ``drop_unwritten_links`` removes the cable from the port's claim. This does not apply to a LAG, which is itself a
+    component.
     """
     composition = Composition(context.schema)
     writes = {change.target: change for change in content.writes}
@@ -140,7 +144,7 @@ def _list_changed_peers(claim: Claim | None, previous: Claim | None) -> set[Targ
 
 
 def _iter_rename_dependencies(content: PlanContent) -> Iterator[Dependency]:
-    """Yield that the claim on a child needs the rename of its parent, whose new name is part of its identity."""
+    """Yield the dependency of a child's claim on its parent's rename, because the child's identity has the new name."""
     renames = {}  # The target of each rename, by the encoded new name.
     for change in content.changes:
         if change.identity and not change.observed.keys().isdisjoint(change.identity):
@@ -167,7 +171,7 @@ def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[bytes]:
 
 
 def list_referrer_dependencies(graph: DeleteGraph, deletes: Iterable[PlannedOperation]) -> list[Dependency]:
-    """Return that each delete needs the changes to the objects that refer to it. ``graph`` is the observed one."""
+    """Return the dependencies of each delete on the changes to its referrers. Pass the ``graph`` as it was read."""
     dependencies = []
     for delete in deletes:
         members = [item.id for item in delete.cascade or ()]
@@ -179,9 +183,9 @@ def list_referrer_dependencies(graph: DeleteGraph, deletes: Iterable[PlannedOper
 def list_first_delete_dependencies(
     context: PlanningContext, diff: Diff, planned: Iterable[Draft], deleted: Sequence[NodeRecord]
 ) -> list[Dependency]:
-    """Return the ``planned`` writes that take a key, a unique value or a peer from a node that is deleted first.
+    """Return the dependencies of the ``planned`` writes on the first deletes that free a key, unique value or peer.
 
-    The writes were planned against a destination that lacks these nodes, so this puts them back to find out.
+    The writes were planned as if these nodes were already deleted, so this function adds the nodes back first.
     """
     if not deleted:
         return []

@@ -1,22 +1,30 @@
-"""The order of a plan's operations (ADR 0007).
+"""Order the operations of a plan by building their dependency graph (ADR 0007).
 
-:func:`order_operations` takes the writes and deletes of a plan, and gives each a *tier*. All operations of a tier run
-before those of the next. For example, an interface moves from a deleted device to a new one::
+:func:`order_operations` assigns a *tier* to each write and delete. All operations in a tier finish before the next tier
+starts. For example, an interface moves from a deleted device to a new device::
 
     tier 0   create the new device
-    tier 1   update the interface     waits for the create, because it names that device
-    tier 2   delete the old device    waits for the update, which unlinks it
+    tier 1   update the interface     waits for the create, because it refers to the new device
+    tier 2   delete the old device    waits for the update, which removes the link to the old device
 
-This module builds a graph, and ``tiers`` sorts it. Each vertex is the id of an operation, and each edge means "waits
-for". An edge belongs to the field that needs it. To break a cycle, ``tiers`` drops *soft* edges, which are only
-preferences, or else picks a field to *defer*. ``steps`` then splits that write into a main operation and a later *step*
-that writes the field, and the graph is sorted once more.
+This module builds the graph, and ``tiers`` sorts it. Each vertex is the id of an operation. Each edge means "waits
+for", and is labelled with the field that causes the dependency.
 
-A key cannot be deferred. If a and b swap their names, ``steps`` adds a *temporary rename* of a before anything is
-sorted. That releases a's old name for b, which is the *key taker*.
+To break a cycle, ``tiers`` first drops the *soft* edges, which are only preferences. If that is not enough, ``tiers``
+picks a field to *defer*. The ``steps`` module then splits the affected write in two: a main operation, and a later
+*step* that writes the deferred field. The graph is then sorted again.
 
-A *draft* is a planned create or update. A *recorded* delete is only a note in the plan. An *executed* one is in the
-graph only if a write waits for it, and otherwise follows everything else. No function changes a graph that it is given.
+A key field cannot be deferred. If sw1 and sw2 swap their names, ``steps`` adds a *temporary rename* of sw1 before the
+graph is sorted. This frees the old name for sw2, which is called the *key taker*.
+
+The graph is built from three inputs:
+
+* A *draft* is a planned create or update.
+* A *recorded* delete is listed in the plan, but is not sent to Infrahub.
+* An *executed* delete is sent to Infrahub. It is in the graph only if a write waits for it. The other executed deletes
+  run last.
+
+The functions in this module never modify a graph that is passed to them.
 """
 
 from __future__ import annotations
@@ -74,7 +82,7 @@ def order_operations(
 ) -> Ordering:
     """Give a tier to every write and delete, or return the cycles that prevent it.
 
-    ``delete_plan`` has the executed deletes, which must include every one that the ``drafts`` wait for.
+    ``delete_plan`` has the executed deletes, and must include every delete that the ``drafts`` wait for.
     """
     writes = _WriteGraphBuilder(context, matches, drafts, preconditions, delete_plan).build()
     merged = _merge(writes, _build_recorded_deletes(drafts, recorded), _build_awaited_deletes(writes, delete_plan))
@@ -142,7 +150,7 @@ class _WriteGraphBuilder:
         return _OperationGraph(operations, edges)
 
     def _list_edges(self, draft: Draft) -> list[Edge]:
-        """Return an edge to each operation that a draft must follow, and a soft one to each that it should follow."""
+        """Return a draft's edges: ordinary edges for the required order, and soft edges for the preferred order."""
         awaited = list(self._preconditions.awaited_writes.get(draft, ()))  # They release what the draft takes.
         if self._renamed:  # Most plans rename nothing, so save the search.
             awaited += self._list_peer_renames(draft)
@@ -173,7 +181,7 @@ class _WriteGraphBuilder:
         return [Edge(self._delete_plan.removed[node.id], name) for node, name in awaited.items()]
 
     def _iter_renamed(self, refs: Collection[ObjectRef]) -> Iterator[Draft]:
-        """Yield the renames without which the writer would not find some peers: their own, and those of parents."""
+        """Yield the renames of some peers and of their parents. The writer finds the peers only after these renames."""
         for ref in refs:
             if draft := self._renamed.get(self._matches.get_id(ref)):
                 yield draft
@@ -210,7 +218,7 @@ def _changes_key(context: PlanningContext, draft: Draft) -> bool:
 
 
 def _build_recorded_deletes(drafts: Sequence[Draft], recorded: Sequence[RecordedDelete]) -> _OperationGraph:
-    """Place each recorded delete after the operations on objects that refer to it, as a person would delete."""
+    """Place each recorded delete after the operations on its referrers, in the order that a person would use."""
     vertices = {delete.node.id: delete.operation.operation_id for delete in recorded}
     edges: Graph = {vertex: [] for vertex in vertices.values()}
     updates = [(draft.node, draft.operation) for draft in drafts if draft.node is not None]
@@ -302,12 +310,13 @@ def _forbid_deferring(edges: Sequence[Edge]) -> list[Edge]:
 def _find_edges_between_nulls(unsplit: Graph, tiers: Mapping[str, int], splits: Sequence[Split]) -> Graph:
     """Return the edges by which the main operations take turns at setting a unique attribute to null.
 
-    Two nulls collide. If a and b swap their serial numbers, and so do c and d, then c may become null only after the
-    step of a has given a its new number.
+    Two nulls violate uniqueness. If sw1 and sw2 swap their serial numbers, and so do sw3 and sw4, then the serial of
+    sw3 may become null only after a step has given sw1 its new number.
     """
 
-    # The draft with the least to wait for goes first. One that starts too early keeps the null while it waits, perhaps
-    # for an object that needs the null itself. Sorting makes such a cycle rare. One that remains is reported.
+    # The draft with the earliest dependencies goes first. A draft that starts too early keeps the null while it waits,
+    # perhaps for an object that also needs the null. Sorting makes such cycles rare, and any remaining cycle is
+    # reported.
     def rank(split: Split) -> tuple[int, str]:
         vertex = split.main.operation_id
         return max((tiers.get(edge.target, 0) for edge in unsplit[vertex]), default=0), vertex

@@ -1,26 +1,29 @@
-"""Extra operations that break a cycle of writes. This module builds them, and ``graph`` puts them in order.
+"""Build the extra operations that break a dependency cycle between writes.
 
-A *draft* is the planned create or update of one object. If drafts wait for each other, one of them is *split*: its main
-operation leaves out a field, and a later *step* writes that *deferred* field. For example, a new device has a primary
-address, which is on a new interface, which is on that device. Only the primary address is optional::
+A *draft* is the planned create or update of one object. If drafts wait for each other, one draft is *split* into two
+operations. The main operation leaves out a field, and a later *step* writes that *deferred* field. The ``graph`` module
+puts these operations in order.
+
+For example, a new device refers to its primary address, the address refers to a new interface, and the interface refers
+to the device. The device's primary address is the only optional link, so it is deferred::
 
     1. Create the device, without the address.
     2. Create the interface.
     3. Create the address.
     4. Step: set the device's primary address.
 
-If another write waits for the field's old value, the main operation already gives that up. For example, devices a and b
-swap their unique serial numbers::
+If another write needs the old value of the deferred field, the main operation removes that value. For example, devices
+sw1 and sw2 swap their unique serial numbers, 1 and 2::
 
-    1. Set a's serial to null.
-    2. Set b's serial to 1.
-    3. Step: set a's serial to 2.
+    1. Set the serial of sw1 to null.
+    2. Set the serial of sw2 to 1.
+    3. Step: set the serial of sw1 to 2.
 
-A key cannot be null. If a and b swap their names, a *temporary rename* comes before a's main operation instead::
+A key cannot be set to null. If sw1 and sw2 swap their names, sw1 therefore gets a temporary name first::
 
-    1. Temporary rename: rename a to "b-1f3c9e02".
-    2. Rename b to "a".
-    3. Rename a to "b".
+    1. Temporary rename: rename "sw1" to "sw2-1f3c9e02".
+    2. Rename "sw2" to "sw1".
+    3. Rename "sw2-1f3c9e02" to "sw2".
 """
 
 from __future__ import annotations
@@ -48,7 +51,7 @@ class Split:
     """A draft as two operations. ``main`` keeps the draft's id, and ``step`` writes the ``deferred`` fields.
 
     Attributes:
-        null_values: The unique values that the object has in between, because deferred attributes are null.
+        null_values: The object's unique values between the two operations, while the deferred attributes are null.
         keeps_old_links: Whether a deferred relationship keeps its old peers until the step.
     """
 
@@ -91,7 +94,7 @@ def split_draft(
             interim = interim.with_field(name, None)
             nulled.append(name)
         elif _must_unlink_early(preconditions, draft, name):
-            # This write does not wait for their renames, so their new names may still be those of other nodes.
+            # This write does not wait for the peers' renames, so their new names may still belong to other nodes.
             staying = tuple(matches.name_peer(peer) for peer in draft.list_staying_peers(name))
             interim = interim.with_field(name, staying)
         else:
@@ -114,7 +117,7 @@ def _must_unlink_early(preconditions: Preconditions, draft: Draft, name: str) ->
 
 
 class TemporaryRename(NamedTuple):
-    """An ``operation`` that moves the object of ``draft`` out of the way, so that ``key_taker`` can take its key."""
+    """An ``operation`` that gives the object of ``draft`` a temporary name, so that ``key_taker`` can take its key."""
 
     draft: Draft
     operation: PlannedOperation
@@ -147,7 +150,7 @@ def list_key_edges(context: PlanningContext, preconditions: Preconditions, draft
 
 
 def _build_temporary_rename(context: PlanningContext, draft: Draft) -> PlannedOperation | None:
-    """Return a write that adds the end of the node's id to a text in its new key, or None if the schema allows none."""
+    """Return a write that appends part of the node's id to its new name, or None if the schema does not allow that."""
     item, ref = draft.desired, draft.row.ref
     changed_attributes = item.values.keys() & set(draft.changed)
     for name in sorted(changed_attributes & ref.identity.keys()):

@@ -1,14 +1,16 @@
-"""The order of creates from object templates.
+"""Ensure that a plan updates an object template before creating objects from that template.
 
-Infrahub copies a template only once, while it creates an object. If a plan adds an interface to a device template and
-creates sw1 from that template, sw1 must therefore come after that change, or it would never get the interface.
+Infrahub copies a template only once, when it creates an object. Suppose that a plan adds an interface to a device
+template, and also creates sw1 from that template. If sw1 were created first, it would never get the interface.
 
-:func:`order_after_templates` takes a finished plan and moves such creates to later tiers. That is impossible if the
-change itself needs sw1, as when the template links to it. Such a create is *circular*, which is an error of its row:
-a sync skips that row, and a document is refused. A revert never creates an object from a template.
+:func:`order_after_templates` takes a finished plan, and moves such creates after the changes to their templates. This
+is impossible if the template change itself depends on sw1, for example because the template links to sw1. The create is
+then *circular*, and its row gets an error. A sync skips that row, whereas a document is refused entirely. Reverts are
+not affected, because they never create an object from a template.
 
-A change is named by its *target*: the node id or, for a new object, the operation id of its create. In a *template
-dependency*, the ``dependent`` is a create, and the ``prerequisite`` is a change to its template.
+The code identifies each change by its *target*. The target is the Infrahub id of an existing object, or the id of the
+operation that creates a new object. In a *template dependency*, the ``dependent`` is the create, and the
+``prerequisite`` is the change to the template.
 """
 
 from __future__ import annotations
@@ -27,8 +29,8 @@ from producers.planner.order.dependencies import group_dependencies
 from producers.planner.order.graph import Ordering
 from producers.planner.writes.templates import TemplateTree, get_template_id, list_parent_fields, list_templated_creates
 
-_CIRCULAR = "must be created after a change to its template, but that change needs it."
-_ADVICE = "leave out the link that leads from that change to this object, and add it in a later plan"
+_CIRCULAR = "must be created after a change to its template, but that change depends on the new object."
+_ADVICE = "leave out the link that makes the template depend on this object, and add the link in a later plan"
 
 
 def find_circular_creates(
@@ -56,7 +58,7 @@ def find_circular_creates(
 
 
 def order_after_templates(context: PlanningContext, computed: ComputedPlan) -> ComputedPlan:
-    """Return a plan in which each create from a template needs and follows all changes to that template.
+    """Return a plan in which each create from a template depends on, and follows, all changes to that template.
 
     This takes the finished plan, because a document's deletes are planned apart from its writes. A circular create,
     which the caller should have skipped, raises ``PlanningError``.
@@ -83,7 +85,7 @@ def order_after_templates(context: PlanningContext, computed: ComputedPlan) -> C
 def _list_template_dependencies(
     context: PlanningContext, matches: Matches, drafts: Sequence[Draft], operations: Sequence[PlannedOperation]
 ) -> list[Dependency]:
-    """Return that each create from a template needs every change to that template and to its components, by target."""
+    """Return the dependencies of each create from a template on all changes to the template and its components."""
     creates = list_templated_creates(drafts)
     if not creates:
         return []
@@ -130,8 +132,8 @@ def _compute_delays(
 
 
 def _find_moved_changes(context: PlanningContext, plan: ComputedPlan, unmet: Collection[Dependency]) -> set[TargetId]:
-    """Return the creates that are too early, and the changes that must move by as much to keep their order."""
-    # Claims are left out. They have no tier, so what they need says nothing about the order.
+    """Return the creates that are too early, and the changes that must move with them to preserve the order."""
+    # Claims are left out. They have no tier, so their dependencies do not affect the order.
     dependencies = group_dependencies(join_records(plan.operations), plan.dependencies)
     dependents: dict[TargetId, list[TargetId]] = defaultdict(list)
     for dependent, targets in dependencies.items():
@@ -145,7 +147,7 @@ def _find_moved_changes(context: PlanningContext, plan: ComputedPlan, unmet: Col
 
 
 def _find_trailing_deletes(context: PlanningContext, plan: ComputedPlan) -> set[TargetId]:
-    """Return the executed deletes that follow all writes, without those of templates."""
+    """Return the executed deletes that follow all writes, except deletes of templates."""
     last_write = max(operation.tier for operation in plan.operations if operation.action != "delete")
     deletes = [item for item in plan.operations if item.is_executed_delete and item.tier > last_write]
     return {delete.target for delete in deletes if not context.schema.is_template(delete.kind)}

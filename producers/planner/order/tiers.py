@@ -1,11 +1,14 @@
-"""Tiers, which place every vertex of a graph after those that it depends on. This module knows nothing about plans.
+"""Sort a dependency graph into numbered tiers, so that every vertex comes after its dependencies.
 
-A vertex without dependencies is in tier 0, and any other is one tier after the last of those that it depends on.
-Cycles are broken deterministically, by the weakest means that works:
+This module is a general graph algorithm, and knows nothing about plans. A vertex without dependencies is in tier 0.
+Every other vertex is one tier higher than its highest dependency.
+
+Cycles are handled deterministically, by the first of these methods that works:
 
 1. Drop the *soft* edges of the cycle, which are only preferences.
-2. *Defer* a field that allows it, which removes its edges. The caller must write that field later.
-3. Report the cycle.
+2. *Defer* a field, if the field allows that. Each edge is labelled with the field that causes it, and deferring a field
+   removes its edges. The caller must write the field later.
+3. Report the cycle to the caller.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ class Edge:
 
     Attributes:
         target: The vertex that must come first.
-        field: The field that needs it. Deferring a field removes all of its edges.
+        field: The field that causes the dependency. Deferring a field removes all of its edges.
         soft: Whether the order is only a preference.
         deferrable: Whether the field can be deferred.
     """
@@ -71,7 +74,7 @@ def follow_positions(
 ) -> dict[str, int]:
     """Return tiers that equal the given positions, except that tiers are inserted where edges need them.
 
-    If a and b have position 0, c has position 1, and b depends on a, then the tiers of a, b and c are 0, 1 and 2.
+    If A and B have position 0, C has position 1, and B depends on A, then the tiers of A, B and C are 0, 1 and 2.
 
     Args:
         graph: A graph that has no cycle, except through soft edges. Those are ignored.

@@ -1,6 +1,15 @@
-"""Decide which values a source may write beside the other sources and beside people, and what it then claims.
+"""Decide which values a source may write, given the values from other sources and the manual edits in Infrahub.
 
-``resolution`` starts from the ``desired`` objects, and applies ``conflicts``, ``kept_keys`` and ``kept_links``. After
-the diff, ``drift`` keeps or reports the ``edits`` that people have made. The planner's ``claim_index`` has the claims
-that the ledger has recorded, and ``claims`` computes what the plan changes about them.
+Start reading with ``resolution``, which combines four modules:
+
+* ``desired`` builds the state that the source wants for each object.
+* ``conflicts`` removes the values that must not overwrite another source's values.
+* ``kept_keys`` keeps an object's current name if the source may not rename the object.
+* ``kept_links`` keeps the links that the source may not remove.
+
+The result is then compared with Infrahub. ``edits`` finds the differences that are manual edits, and ``drift`` keeps or
+reports those edits.
+
+A *claim* is the ledger's record of the values that a source has given an object. The planner's ``claim_index`` contains
+the existing claims, and ``claims`` computes how the plan changes them.
 """

@@ -1,17 +1,22 @@
-"""The claims of a plan: the difference between what its source claims now and what the ledger has recorded.
+"""Compute how a plan changes the ownership records of its source.
 
-This runs last, because a skipped row must neither claim nor release anything. The writer records the result when it
+A *claim* is the ledger's record of the values and links that a source has given an object. This module builds new
+claims from the planned rows, and compares them with the recorded claims. The writer records the differences when it
 applies the plan.
 
-Each claim is built anew from the planned rows, and ``unstated`` adds what the source only fails to repeat. A row
-can add to the claim on its peer: a site that lists device sw1 claims the ``site`` of sw1.
+This stage runs last, when all skipped rows are known. A skipped row must not gain or lose ownership of anything.
 
-A problem is no evidence that the source has dropped something, so three things are claimed again:
+A claim can contain more than the object's own row. If the row of a site lists device sw1, the claim on sw1 includes the
+``site`` field. The ``unstated`` module also adds earlier values that are merely missing from the current data.
 
-* If a row has a choice that a dropdown lacks, the earlier value of that field (:func:`_keep_earlier_values`).
-* If a row has a bad link in a field, the links that stay in that field (:func:`_list_staying_peers`).
-* If the plan skips a change to a node, all that its row has claimed so far (:func:`_carry_over`).
-  Such a node is called *untouched*.
+An error in a row does not mean that the source has removed a value. Earlier claims are therefore kept in three cases:
+
+* If a row has a value that is not among a dropdown's choices, the source still claims the field's earlier value
+  (:func:`_keep_earlier_values`).
+* If a row has an invalid link in a field, the source still claims its earlier links that remain in that field
+  (:func:`_list_staying_peers`).
+* If the plan skips the change to an object, the source keeps every claim that came from the object's row
+  (:func:`_carry_over`). Such an object is called *untouched*.
 """
 
 from __future__ import annotations
@@ -66,7 +71,7 @@ def build_claim_changes(
         if change is not None:
             changes.append(change)
 
-    # The row of a peer can deny a link that the source has released on an object that it has dropped.
+    # A peer's row can retract a link that the source released when it dropped the object at the other end.
     for node_id in sorted(claims.released.difference(objects, untouched)):
         retracted = unstated_finder.find_retracted(node_id, claim=None)
         if retracted is not None:
@@ -76,14 +81,14 @@ def build_claim_changes(
 
 
 def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, problems: Problems) -> list[str]:
-    """Return a warning if the plan creates objects on a branch that lacks some of the source's own."""
+    """Return a warning if the plan creates objects on a branch that lacks some of the source's existing objects."""
     unseen = _find_unseen_nodes(context)
     new_objects = (item for item in resolution.claimed.values() if item.node is None)
     if not unseen or all(problems.is_skipped(item.record) for item in new_objects):
         return []
     warning = (
         f"This branch lacks {format_count(len(unseen), 'object')} that this source has on the default "
-        "branch. Rebase it first, or the plan may create duplicates."
+        "branch. Rebase this branch first, or the plan may create duplicates."
     )
     return [warning]
 
@@ -91,7 +96,7 @@ def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, pr
 def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change]) -> list[str]:
     """Return a warning that names the objects which the source drops, but which stay for other sources.
 
-    Later plans ignore such an object, so this is the only time that anybody hears of it.
+    Later plans ignore such an object, so it is reported only this once.
     """
     claims = context.claims
     kept: list[tuple[ObjectRef, str]] = []
@@ -103,7 +108,7 @@ def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change])
     if not kept:
         return []
 
-    kept.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # A device says more than three of its ports.
+    kept.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # Devices are better examples than ports.
     examples = [_explain_kept_object(context, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
     if omitted := len(kept) - len(examples):
         examples.append(f"and {omitted:,} more")
@@ -214,7 +219,7 @@ class _ChangeBuilder:
 
 
 def _outranks_an_owner(context: PlanningContext, object_id: ObjectId, names: Collection[str]) -> bool:
-    """Return whether a new precedence gives this source one of some fields that another source still owns."""
+    """Return whether a new precedence lets this source take over any of the named fields from another source."""
     state = context.claims.get_shared(object_id)
     if state is None:
         return False
@@ -270,8 +275,8 @@ class _PlannedClaims:
     def _add_link(self, item: DesiredObject, name: str, peer: PeerPointer) -> None:
         """Claim a link on its single ends or, if it has none, in the list of the row that has it.
 
-        That between a site and a device is claimed as the device's ``site``, whichever row sets it. A tag is claimed in
-        the device's ``tags``.
+        The link between a site and a device is claimed as the device's ``site``, whichever row sets it. A tag is
+        claimed in the device's ``tags``.
         """
         ends = self._context.find_single_ends(item.row.kind, (item.id, name), peer)
         if not ends:
@@ -339,7 +344,7 @@ def _drop_create_only_fields(item: DesiredObject) -> DesiredObject:
 
 
 def _keep_earlier_values(claim: Claim | None, previous: Claim | None, names: Collection[str]) -> Claim | None:
-    """Return a claim with some attributes exactly as the ``previous`` one has them, whether stated or not."""
+    """Return a claim with some attributes copied from the ``previous`` claim, including their unstated status."""
     if claim is None or previous is None or not names:
         return claim
     earlier = previous.select(names)
@@ -370,7 +375,7 @@ def _list_staying_peers(
 def _carry_over(
     context: PlanningContext, node_id: str, previous: Claim, planned: Claim | None, untouched: Set[str]
 ) -> Claim | None:
-    """Return the ``planned`` claim, with those parts of the ``previous`` one that untouched nodes have made."""
+    """Return the ``planned`` claim, plus the parts of the ``previous`` claim that came from untouched nodes' rows."""
     # Links are decided one by one, because the row at either end may have set them.
     links = {}
     for name, peer_id in previous.links.items():
@@ -402,5 +407,5 @@ def _list_possible_setters(context: PlanningContext, node_id: str, name: str, pe
     reverse = context.mapping.get_reverse(node.kind, name, peer.kind)
     if reverse is None or not context.mapping.has_field(peer.kind, reverse.name):
         return [node_id]
-    # The peer's row sets the link, as that of a site does if it lists devices.
+    # The peer's row sets the link. For example, a site's row lists its devices.
     return [node_id, peer_id] if is_mapped else [peer_id]

@@ -1,13 +1,16 @@
-"""Conflicts: take the values that other sources own out of the desired objects.
+"""Find conflicts with other sources, and remove the values that this source may not write.
 
-A *conflict* is a value of this source that differs from that of the field's owner. It is *lost* unless this source has
-precedence, was chosen or forces it. A lost value is skipped, and the rest of its object is still written.
+A *conflict* arises when another source owns a field, and this source has a different value for it. This source wins if
+it has precedence, if a person has chosen its value, or if ``--force-conflicts`` applies. Otherwise the conflict is
+*lost*. The plan then skips that value, but still writes the rest of the object.
 
-A link is owned on each of its single ends, and is lost if it loses on either. A site that lists device sw1 therefore
-conflicts with a source that gives sw1 another site. A link without a single end, like a tag, never conflicts.
+A link has two ends, such as a device's ``site`` and the site's ``devices``. An end that can point to only one object is
+a *single end*, and only single ends have owners. A link is skipped if it loses a conflict on either end. For example, a
+site's row that lists device sw1 conflicts with another source that puts sw1 in a different site. A many-to-many link,
+such as a tag, has no single end and never conflicts.
 
-A null or a blank is never a conflict, but it does not clear a value that another source states, or that only other
-sources have supplied.
+A null or blank value never causes a conflict. However, it does not clear a value that another source currently
+supplies. It also does not clear a value that came only from other sources in the past.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ class _Conflict(NamedTuple):
 def decide_conflicts(
     context: PlanningContext, matches: Matches, objects: Mapping[ObjectId, DesiredObject], problems: Problems
 ) -> ConflictOutcome:
-    """Decide which values of the objects are written. A new object that loses a link which it needs is skipped."""
+    """Decide which values of the objects are written. A new object is skipped if it loses a required link."""
     if not context.claims.has_other_sources:
         return ConflictOutcome(objects, forced={}, lost_links={})
     decided = {}
@@ -81,7 +84,7 @@ def decide_conflicts(
 
 
 def would_lose(context: PlanningContext, matches: Matches, row: Row, node_id: str, name: str) -> bool:
-    """Return whether a row may not write an attribute, or a single end for which it has a peer, to its node."""
+    """Return whether a row would lose a conflict over an attribute or a single link of its node."""
     if name in row.record.values:
         conflicts = _find_value_conflicts(context, (node_id, name), row.record.values[name])
     else:
@@ -90,7 +93,7 @@ def would_lose(context: PlanningContext, matches: Matches, row: Row, node_id: st
 
 
 def list_writable(item: DesiredObject, names: Iterable[str]) -> list[str]:
-    """Return some fields of an object, except those that are ``create_only`` if it already exists."""
+    """Return the given fields of an object, without the ``create_only`` fields if the object already exists."""
     never_written = item.record.entry.create_only_fields if item.node else ()
     return [name for name in names if name not in never_written]
 
@@ -119,7 +122,7 @@ def _find_value_conflicts(context: PlanningContext, end: End, value: Any) -> lis
 def _find_link_conflicts(
     context: PlanningContext, matches: Matches, kind: str, row_end: End, peer: ObjectRef
 ) -> list[_Conflict]:
-    """Return the conflicts on the ends of a link. If it loses on one end, what it wins on the other does not count."""
+    """Return the conflicts on the ends of a link. If the link loses on one end, a win on the other end is ignored."""
     object_id, name = row_end
     pointer = matches.get_pointer(peer)
     node_ids = object_id, pointer.id
@@ -132,7 +135,8 @@ def _find_link_conflicts(
     lost = [conflict for conflict in conflicts if conflict.details.is_lost]
     if not lost:
         return conflicts
-    # A chosen end waits for the other one. It must stay in the claim, as a lost end does, or the choice would lapse.
+    # A chosen end cannot be written while the other end loses. Treating it as lost keeps it in the claim, so that the
+    # choice does not expire.
     for conflict in conflicts:
         if conflict.details.status == "chosen":
             lost.append(conflict._replace(details=conflict.details.model_copy(update={"status": "overruled"})))
@@ -208,7 +212,7 @@ def _skip_nulls_over_other_sources(context: PlanningContext, item: DesiredObject
 
 
 def _skip_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], problems: Problems) -> DesiredObject:
-    """Return an object without the values that have lost, or skip its row if it cannot be created without one."""
+    """Return an object without the values that lost. Skip its row if a lost value is required to create the object."""
     lost_by_field: dict[str, list[_Conflict]] = defaultdict(list)
     for conflict in conflicts:
         if conflict.details.is_lost:
@@ -218,7 +222,7 @@ def _skip_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], probl
             lost_peers = {conflict.peer for conflict in lost}
             item = item.with_field(name, tuple(peer for peer in item.peers[name] if peer not in lost_peers))
         elif item.node is None and _is_needed_for_create(item, name):
-            reason = f"it cannot be created without {name}, whose peer another source links elsewhere"
+            reason = f"it cannot be created without {name}, and another source links that peer to a different object"
             problems.skip(item.record, reason, disposition=lost[0].details.disposition)
         else:
             item = _leave_unchanged(item, name)

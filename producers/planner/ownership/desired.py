@@ -1,7 +1,8 @@
-"""The desired state of each object: what its row says, less what Infrahub would never store (ADR 0007).
+"""Build the desired state of each object from its source row (ADR 0007).
 
-This takes the matches and gives a ``DesiredObject`` for each row. Every rule here removes a difference that no write
-can settle. Without it, each sync would send the same update again.
+This module takes the matched rows, and returns a ``DesiredObject`` for each row. It leaves out values that Infrahub
+would never store, such as a link from an object to itself. Writing such a value would have no effect, so every sync
+would send the same update again.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ from producers.planner.problems import Problems
 def build_desired_objects(
     context: PlanningContext, matches: Matches, problems: Problems
 ) -> dict[ObjectId, DesiredObject]:
-    """Return the desired state of every row with a valid identity. Of rows that share one, the first is used."""
+    """Return the desired state of every row with a valid identity. If rows share an identity, the first row is used."""
     objects: dict[ObjectId, DesiredObject] = {}
     for row in matches.rows:
         if row.has_valid_identity:
@@ -58,13 +59,13 @@ def _build_object(context: PlanningContext, matches: Matches, row: Row) -> Desir
 def _drop_foreign_blanks(context: PlanningContext, item: DesiredObject) -> DesiredObject:
     """Drop the blanks of an ``update_only`` row, except those that can clear a value which its source has supplied.
 
-    A list has no owner. ``kept_links`` leaves it the peers that are not this source's.
+    A list has no owner. ``kept_links`` keeps the peers in it that this source has not supplied.
     """
     if not item.record.entry.update_only:
         return item
     state = context.claims.get(item.id)
     supplied = []
-    if state is not None:  # An unstated value that has been cleared since is not the source's to clear again.
+    if state is not None:  # If an unstated value has been cleared since, the source may not clear the field again.
         supplied += state.claims.get(context.source, Claim()).stated.fields
         supplied += state.collect_unstated().get(context.source, Claim()).fields
     for name, value in item.values.items():
@@ -110,7 +111,7 @@ def _drop_inherited_links(item: DesiredObject) -> DesiredObject:
 
 
 def _share_spelling_of_times(context: PlanningContext, item: DesiredObject) -> DesiredObject:
-    """Spell an instant as another source has claimed it, because claims are compared without the schema."""
+    """Format a timestamp as another source has claimed it, because claims are compared without the schema."""
     if item.id not in context.claims.shared:
         return item
     for name, value in item.values.items():
@@ -152,7 +153,7 @@ def _drop_self_references(item: DesiredObject) -> DesiredObject:
 
 
 def _drop_type_changes(item: DesiredObject) -> DesiredObject:
-    """Drop lists and mappings that differ only as 1, 1.0 and true do, because Infrahub keeps the old value."""
+    """Drop lists and mappings that differ only in types, such as 1, 1.0 and true. Infrahub ignores such changes."""
     node = item.node
     if node is None:
         return item
@@ -162,7 +163,7 @@ def _drop_type_changes(item: DesiredObject) -> DesiredObject:
         current = node.values.get(name)
         if value == current and not same_bytes(value, current):
             item = item.without(name)
-            item = _add_unwritable(item, f"{name} differs only as 1, 1.0 and true do, which Infrahub treats as equal")
+            item = _add_unwritable(item, f"{name} differs only in types that Infrahub treats as equal (1, 1.0, true)")
     return item
 
 

@@ -1,30 +1,34 @@
-"""Drift: apply ``on_drift`` and ``create_only`` to the differences that a sync would write (ADR 0048).
+"""Decide whether a sync overwrites or keeps manual edits, using ``on_drift`` and ``create_only`` (ADR 0048).
 
-Suppose that a person has changed the serial of device sw1 in Infrahub. ``edits`` finds that, and the policy decides:
+Suppose that a person has changed the serial of device sw1 in Infrahub. The ``edits`` module detects the edit. The
+``on_drift`` policy then decides what happens:
 
-=============  ===================================  ======================================
-``on_drift``   The source still has the old serial  The source has changed its serial too
-=============  ===================================  ======================================
-``overwrite``  written, with a note                 written, with a note
-``hold``       held                                 held
-``keep``       left alone                           held
-=============  ===================================  ======================================
+=============  ====================================  =====================================
+``on_drift``   The source still has the old serial   The source has changed its serial too
+=============  ====================================  =====================================
+``overwrite``  The edit is overwritten, with a note  The edit is overwritten, with a note
+``hold``       The write waits for approval          The write waits for approval
+``keep``       The edit is kept                      The write waits for approval
+=============  ====================================  =====================================
 
-Without ``on_drift``, the policy is ``overwrite``, with one exception. Suppose that sw1 was synced without a serial, and
-that a person has entered one since. The source's blank has nothing to take back, so the policy for that attribute is
-``keep`` until the source has a value. A blank is never claimed, so the kept serial does not become a baseline.
+The default policy is ``overwrite``, with one exception. Suppose that sw1 was synced without a serial, and that a person
+entered a serial later. The source never supplied a serial, so its blank cell is not a request to remove one. The
+default for that attribute is therefore ``keep`` until the source has a value. The ledger does not record blank cells,
+so the kept serial continues to count as a manual edit.
 
-The policy of the field's owner counts as well as that of the running sync, and the more cautious verdict wins. A null
-or a list has no owner, so there every source that maps the field counts, and one that has released its value.
+If another source owns the field, the policies of both sources apply, and the more cautious result wins. Null values and
+lists have no owner. For such a field, the planner applies the policy of every source that maps the field or has
+released ownership of its value.
 
-A document asks for each value explicitly, so its write is held where that of a sync would be left out.
+A document asks for each value explicitly. So where a sync would keep the edit, a document's write waits for approval
+instead.
 
-A ``create_only`` field of an existing object is always left alone. So is an edit that a person has chosen to keep,
-which ``kept_edits`` recognises.
+A ``create_only`` field of an existing object is never overwritten. An edit that a person has chosen to keep is not
+overwritten either (see ``kept_edits``).
 
-The pipeline calls :func:`keep_edits` to take out what is left alone and, once the writes are final,
-:func:`find_undone_edits` to note or hold the rest. An identifier cannot be taken out of a write, so ``kept_keys``
-deals with those before the diff.
+The planner first calls :func:`keep_edits`, which removes the kept fields from the writes. Once the writes are final,
+:func:`find_undone_edits` adds the notes and marks the writes that need approval. Key fields cannot be removed from a
+write, so ``kept_keys`` handles them in an earlier stage.
 """
 
 from __future__ import annotations
@@ -63,7 +67,7 @@ _DEFAULT_POLICY: DriftPolicy = "overwrite"
 
 
 class Verdict(IntEnum):
-    """What should become of a difference. If several verdicts apply, the greatest counts."""
+    """The action to take for a difference. If several verdicts apply, the greatest wins."""
 
     WRITE = auto()  # It has nothing to do with an edit.
     UNDO = auto()  # It is written, and the review says that this undoes an edit.
@@ -77,8 +81,8 @@ class UndoneEdits:
 
     Attributes:
         notes: What the write of each row undoes, for the reviewer: fields, or the deletion.
-        holds: Those of the writes that ``on_drift`` does not allow without a decision.
-        dependencies: For each object that is created again, that the release of its old claim needs the create.
+        holds: The holds on the writes that ``on_drift`` does not allow without a decision.
+        dependencies: For each recreated object, the dependency of the old claim's release on the create.
         fields: The edited fields of existing objects.
     """
 
@@ -140,7 +144,7 @@ def collect_row_set_attributes(context: PlanningContext) -> dict[str, dict[str, 
 
 
 def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> dict[ObjectId, DesiredObject]:
-    """Return only those objects of which something is left alone, without those differences."""
+    """Return the objects that have differences to keep, with those differences removed."""
     if not context.is_sync and not context.ledger.decisions.rejected:
         return {}
     judge = DriftJudge(context, matches)
@@ -161,7 +165,7 @@ def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draf
 
 
 def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draft]) -> UndoneEdits:
-    """Return the edits that the final writes undo. Unless they are a sync's, only protected edits count."""
+    """Return the edits that the final writes undo. For a document or a revert, only protected edits count."""
     if not context.is_sync and not any(context.claims.drift_policies.values()):
         return UndoneEdits(notes={}, holds=StageHolds(), dependencies=())
     notes: dict[SourceRecord, set[str]] = {}
@@ -176,7 +180,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
                 if draft.node is not None:
                     added_peers = judge.find_added_peers(draft.desired, name)
                     fields.append(EditedField(draft.node.kind, draft.node.id, name, added_peers))
-            # If a write still has a difference to keep, that is an identifier.
+            # A difference that should be kept, but is still in the write, must be an identifier.
             if verdict in (Verdict.HOLD, Verdict.KEEP):
                 holds[draft.record] = _HOLD
 
@@ -184,14 +188,14 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
     recreated = find_recreated_nodes(context, drafts) if context.is_sync else {}
     for draft, deleted_id in recreated.items():
         notes.setdefault(draft.record, set()).add(DELETION)
-        # Even with ``keep``, a person decides, because staying deleted also stops the rows that need the object.
+        # Even with ``keep``, a person decides, because keeping the deletion also skips the dependent rows.
         claimants = context.claims.list_other_claimants(deleted_id)
         others = _list_other_policies(context, [(source, draft.row.kind) for source in claimants])
         policy = context.sync.on_drift or _DEFAULT_POLICY
         if _apply_policies(context, [Edit.REPLACE], [policy, *others]) is Verdict.HOLD:
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
-        if not context.overwrites_drift:  # What a restore has lost is no edit, even if its create is skipped.
+        if not context.overwrites_drift:  # A loss in a restore is not an edit, even if the create is skipped.
             dependencies.append(Dependency(get_node_target(NodeId(deleted_id)), draft.operation.target))
     return UndoneEdits(notes, StageHolds(writes=holds), dependencies, fields)
 

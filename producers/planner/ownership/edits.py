@@ -1,16 +1,20 @@
-"""Manual edits: tell whether a write would undo what a person has done at the destination (ADR 0048).
+"""Detect whether a write would undo a manual edit in Infrahub (ADR 0048).
 
-A field was *edited* if it differs from its baseline, the last value that the ledger wrote or saw in agreement. Suppose
-that a run has written the serial ``A`` to device sw1, and Infrahub now has ``B``. Writing ``A`` *repairs* that edit,
-and writing ``C`` *replaces* it. If Infrahub still had ``A``, writing ``C`` would be an ordinary update.
+The *baseline* of a field is the last value that apply-ledger wrote or confirmed in Infrahub. A field that differs from
+its baseline was edited manually. Suppose that a run wrote the serial ``A`` to device sw1, and that Infrahub now has
+``B``. Writing ``A`` again *repairs* the edit, and writing a new value ``C`` *replaces* the edit. If Infrahub still had
+``A``, writing ``C`` would be an ordinary update.
 
-A blank is not claimed, so a field without a baseline is expected to be empty. If its row is new, the source *adopts*
-the object, and its values replace those that it finds. Where it has none, writing would *erase* what somebody has set.
+The ledger does not record a source's blank cells, so a field without a baseline is expected to be empty. The exception
+is an existing object that the source syncs for the first time, or *adopts*. Overwriting the values of that object is an
+ordinary update. Writing a blank is classified separately, because it would *erase* a value that somebody has set.
 
-A link is compared on each of its single ends, whichever end the source maps, because that is where it is claimed. A
-link without a single end, like a tag, is compared by itself.
+A link is checked on each side that can point to only one object, because the ledger records the link there. For
+example, the device's ``site`` is checked even if the source maps the site's ``devices``. Many-to-many links, such as
+tags, are checked one link at a time.
 
-An edit changes no baseline, so every pass finds it again. ``drift`` decides what to do about it.
+A manual edit does not change the baseline, so every sync detects the edit again. The ``drift`` module decides whether
+to overwrite it.
 """
 
 from __future__ import annotations
@@ -117,7 +121,7 @@ class EditFinder:
         agreed = []
         for name in overrides.values.keys() & node.values.keys():
             value = claimed.values.get(name)
-            is_written_blank = is_blank(value) and is_blank(overrides.values[name])  # That of a mandatory field.
+            is_written_blank = is_blank(value) and is_blank(overrides.values[name])  # In a mandatory field.
             if not is_written_blank and self._has_value(node, name, value):
                 agreed.append(name)
         for name, peer_id in overrides.links.items():
@@ -135,7 +139,7 @@ class EditFinder:
     def find_agreed_lists(self, node: NodeRecord, state: ObjectOwnership, *, ignored: Set[str]) -> FoundValues | None:
         """Return the new baseline of each list from which a person has removed some unstated peers, but not all.
 
-        Such a list never equals the claims of ``state``, so :meth:`list_agreed_fields` cannot settle it.
+        Such a list never equals the claims of ``state``, so :meth:`list_agreed_fields` never includes it.
         """
         unstated: dict[str, set[str]] = defaultdict(set)
         for claim in state.collect_unstated().values():
@@ -151,7 +155,7 @@ class EditFinder:
         return FoundValues(peers=lists) if lists else None
 
     def find_edited_values(self, node: NodeRecord, names: Collection[str]) -> Baseline:
-        """Return the present values of those of some fields that differ from their baselines."""
+        """Return the current values of the named fields that differ from their baselines."""
         baseline, edited = self._get_baseline(node.id), Baseline()
         for name in node.values.keys() & names:
             if not self._has_value(node, name, baseline.values.get(name)):
@@ -189,7 +193,7 @@ class EditFinder:
         return reverse is not None and (reverse.name in peer.one or reverse.name in peer.many)
 
     def _is_adopted(self, node: NodeRecord, name: str) -> bool:
-        """Return whether no row is known to have set a field before. One that returns, as after a wrong export, has."""
+        """Return whether no row is known to have set a field before. A dropped row that returns is not an adoption."""
         claims = self._claims
         claim = claims.get_own_claim(node.id)
         if (claim is not None and claim.has_row) or claims.get_dropped_claim(node.id) is not None:
@@ -220,8 +224,9 @@ class EditFinder:
     def _find_list_edit(self, change: PeerChange) -> Edit:
         """Judge a link without a single end, such as a tag.
 
-        If the write adds a link that the baseline of either end has, a person has removed it. If it removes one that
-        neither has, a person has added it, unless the source only now adopts the object and has peers of its own.
+        If the write adds a link that is in the baseline of either end, a person has removed that link. If the write
+        removes a link that is in neither baseline, a person has added that link. The exception is a newly adopted
+        object for which the source has its own peers.
         """
         node, peer, reverse = change.node, change.peer, change.reverse
         if node is None:

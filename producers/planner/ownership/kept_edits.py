@@ -1,11 +1,15 @@
-"""Kept edits: the manual edits that a person has chosen to keep, by rejecting their repair (ADR 0048).
+"""Recognise the manual edits that a person has chosen to keep (ADR 0048).
 
-Suppose that the source has the serial ``A`` for device sw1, Infrahub has ``B``, and somebody chooses "Keep the edit".
-The rejected update records both values. For as long as both sides have them, ``drift`` treats the serial as it would
-under ``on_drift: keep``, so the rest of sw1 goes on syncing. Once either side has another value, the policy decides
-again, and triage ends the rejection.
+Suppose that the source has the serial ``A`` for device sw1, and that somebody has changed it to ``B`` in Infrahub. A
+reviewer chooses "Keep the edit", which rejects the update that would restore ``A``. The rejected update records both
+values.
 
-If the edit was to delete sw1, its row is skipped, with the ports that need it and the links that lead to it.
+As long as the source has ``A`` and Infrahub has ``B``, the serial is treated as if it had ``on_drift: keep``. The other
+fields of sw1 continue to sync. When either value changes, the rejection ends, and the configured ``on_drift`` policy
+applies again.
+
+A reviewer can also keep the manual deletion of sw1. The plan then skips the row of sw1, the ports that depend on sw1,
+and the links to sw1.
 """
 
 from __future__ import annotations
@@ -80,7 +84,7 @@ class KeptEdits:
         return was_shown and not self._has_moved_again(change)
 
     def _has_moved_again(self, change: PeerChange) -> bool:
-        """Return whether a peer, such as a port that is missing from its device, is now on or meant for a third one."""
+        """Return whether a peer, such as a moved port, is now on a third device in Infrahub or in the source."""
         for holder in self._edits.list_holders(change):
             row = self._matches.get_row(holder)
             if row is None or change.name not in row.peers:

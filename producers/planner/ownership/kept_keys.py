@@ -1,14 +1,15 @@
-"""Kept keys: the names of the objects that a source renames, but may not.
+"""Keep an object's current name in the plan when the source is not allowed to rename the object.
 
-Suppose that the source renames device ``old`` to ``new``, but another source owns its name, or ``on_drift`` or
-``create_only`` keeps it. Any other field would be skipped in the write. An operation finds its object and its peers by
-their names, however, so the plan must go on calling the device ``old``, and its interface ``(old, eth0)``.
+Suppose that the source renames a device from ``old`` to ``new``. The rename is not allowed, because another source owns
+the name, or because ``on_drift`` or ``create_only`` protects it.
 
-That takes two steps:
+Any other field could simply be left out of the write. However, operations use names to find their objects and the
+objects that they link to. The whole plan must therefore continue to call the device ``old``, and its interface ``(old,
+eth0)``. This takes two steps:
 
-1. :func:`keep_current_names` puts ``old`` into ``row.ref`` and into the references of other rows. The row's own field
-   still says ``new``, which is the value to claim and to find conflicts with.
-2. Once the conflicts are settled, :func:`align_fields_with_name` sets that field to ``old`` as well.
+1. :func:`keep_current_names` puts ``old`` into ``row.ref``, and into the references from other rows. The row's name
+   field still contains ``new``. That value is needed to detect conflicts, and to record what the source wants.
+2. After the conflicts are decided, :func:`align_fields_with_name` sets the name field to ``old`` as well.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ from producers.planner.problems import Problems
 def keep_current_names(context: PlanningContext, matches: Matches, problems: Problems) -> Matches:
     """Return the matches with each row under the name that its object has after the plan.
 
-    A row is skipped instead if that name is incomplete, or is also that of another row.
+    A row is skipped instead if that name is incomplete, or if another row has the same name.
     """
     kept_identifiers = _find_kept_identifiers(context, matches)
     if not kept_identifiers:
@@ -65,20 +66,20 @@ def withdraw_renames(matches: Matches, identifiers: Mapping[Row, Sequence[str]])
 
 def _skip_row(matches: Matches, row: Row, kept: ObjectRef, problems: Problems) -> None:
     message = (
-        f"{row.label} must keep the key {format_object(kept.kind, kept.identity)}, which another source or a "
-        "person has given it, but that is incomplete or belongs to another row."
+        f"{row.label} must keep the key {format_object(kept.kind, kept.identity)}, which was set by another source or "
+        "a person. However, that key is incomplete or belongs to another row."
     )
     advice = "give the object the same key in Infrahub and in all sources"
     if depends_on_doubted_id(matches, [row.ref]):
         # An error would refuse the plan, and nobody could reject the renames that probably cause this.
-        advice = f"if the rows describe other objects, reject the held renames; otherwise {advice}"
+        advice = f"if the rows describe different objects than before, reject the held renames; otherwise {advice}"
         problems.block(row.record, InvalidRowError(message, next_action=advice), "doubted key cannot be kept")
     else:
         problems.add_error(row.record, InvalidRowError(message, next_action=advice), "key cannot be kept")
 
 
 def align_fields_with_name(item: DesiredObject) -> DesiredObject:
-    """Return an object whose identifiers agree with its name, with a note on each that had to be set back.
+    """Return an object whose identifiers agree with its name, with a note for each identifier that was reset.
 
     An identifier that has lost a conflict already agrees, and the conflict explains it.
     """

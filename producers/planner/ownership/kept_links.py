@@ -1,18 +1,22 @@
-"""Kept links: those that stay at the destination although the row of their object does not have them.
+"""Keep the links in Infrahub that are missing from a row, but that this source is not allowed to remove.
 
-A write replaces a whole list of peers, so it must also name each peer that is not this source's to remove:
+A write replaces a whole list of linked objects, which Infrahub calls *peers*. The write must therefore include every
+peer that should stay. A peer that is missing from the row stays in four cases:
 
-1. Another source states the link, or only others have supplied it, as with another tag on a device.
-2. The mapping fills the field only with peers of other kinds, and the peer's own row does not remove the link.
-3. The row's list has a member that cannot be resolved, which may be a misspelling of this peer.
-4. The entry is ``update_only``, and the link is not one that this source has supplied.
+1. Another source currently supplies the link, or the link came only from other sources in the past. For example,
+   another source has added a tag to a device.
+2. The mapping never puts this kind of peer into the list, and the peer's own row does not remove the link.
+3. The row's list contains a name that cannot be resolved. That name may be a misspelling of this peer.
+4. The mapping entry is ``update_only``, and this source did not supply the link.
 
-The write also restores a link that another source lists and the destination has lost, unless the peer's end is single.
+The write also restores a many-to-many link that another source lists, if the link has disappeared from Infrahub.
 
-A single link needs nothing of the sort. It stays if ``conflicts`` has *withheld* the row's value from the write.
+A field that has only one peer needs no such handling. Its link stays if the ``conflicts`` module has left the field out
+of the write. The code calls such a field *withheld*.
 
-No link stays if its peer is *moved away*. A device can be in only one site, so if this source wins it for site ``ams``,
-site ``fra`` must let go of it, whoever has claimed that link.
+A link never stays if the plan *moves* the peer to another object. For example, a device can be in only one site. If
+this source is allowed to move a device from site ``fra`` to site ``ams``, the device leaves the list of ``fra``, no
+matter which source put it there.
 """
 
 from __future__ import annotations
@@ -27,10 +31,10 @@ from producers.planner.problems import Problems
 
 
 class _Moves:
-    """The new peers that the plan gives to single ends, as far as they can override a link of another source.
+    """The new peers that the plan gives to single ends, where they could override another source's link.
 
-    That source can own the end of an object on which it has a claim, or have released it. It can also occupy the far
-    end of a one-to-one link, by pointing a third object at it. No link is kept for its sake on any other end.
+    The other source can own, or have released, an end of an object that it claims. It can also occupy the far end of a
+    one-to-one link, by linking a third object to that end. On all other ends, no link is kept for another source.
     """
 
     def __init__(
@@ -59,12 +63,12 @@ class _Moves:
                 self.new_peers[object_id, field] = new_peer
 
     def reassigns_peer(self, peer_end: End | None, node: NodeRecord) -> bool:
-        """Return whether the single end of a node's peer, if it has one, gets another object than that node."""
+        """Return whether the plan points the single end of a node's peer at a different object."""
         return peer_end is not None and self.new_peers.get(peer_end, node.id) != node.id
 
 
 class LinkAdjuster:
-    """Adjusts the links of objects whose conflicts are settled.
+    """Adjusts the links of objects whose conflicts are decided.
 
     Args:
         claimed: All objects as the source wants them.
@@ -88,8 +92,8 @@ class LinkAdjuster:
     def unlink_moved_peers(self, item: DesiredObject) -> DesiredObject:
         """Clear the one-to-one links of an object whose peers this source gives to other objects.
 
-        Suppose that device a's row has no primary address, but that null is withheld, because another source has a
-        value for the field. If device b's row wins the address, a must let go of it all the same.
+        Suppose that the row of sw1 has no primary address, but that the null is withheld, because another source has a
+        value for the field. If the row of sw2 wins the address, the address must still be unlinked from sw1.
         """
         node = item.node
         if node is None or not self._moves.new_peers:
@@ -105,7 +109,7 @@ class LinkAdjuster:
         return item
 
     def add_kept_peers(self, item: DesiredObject) -> DesiredObject:
-        """Return an object whose lists also have the peers that are not this source's to remove."""
+        """Return an object whose lists also have the peers that this source may not remove."""
         node = item.node
         if node is None:
             return item

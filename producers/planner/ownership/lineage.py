@@ -1,8 +1,11 @@
-"""The source and owner that a plan writes, and the protected values that it overwrites (ADR 0001).
+"""Choose the Infrahub metadata that a plan writes, and find the protected values that it overwrites (ADR 0001).
 
-Infrahub stores two accounts with each value, its *source* and its *owner*, and can mark the value as *protected*. This
-metadata is called lineage. It has nothing to do with the ledger's sources and their ownership of fields.
-The ``mark_`` functions ask Infrahub about a finished plan, and put warnings for the reviewer on its coverage lines.
+Infrahub stores two accounts with each value: its *source* and its *owner*. Infrahub can also mark the value as
+*protected*. This metadata is called *lineage*. Despite the names, lineage is unrelated to apply-ledger's sources and
+their ownership of fields.
+
+The ``mark_`` functions query Infrahub about the objects in a finished plan. They add warnings for the reviewer to the
+plan's coverage report, which has one line per object.
 """
 
 from __future__ import annotations
@@ -57,7 +60,7 @@ def _get_setting(config: SyncConfiguration, role: str, environ: Mapping[str, str
     if name is None or isinstance(name, str):
         return name
     raise ConfigurationError(
-        f"The setting destination.settings.{role} is not a name, but of type {type(name).__name__}.",
+        f"The setting destination.settings.{role} is not a name: its value has the type {type(name).__name__}.",
         next_action="set it to the name of an account or account group, in quotes",
     )
 

@@ -1,11 +1,13 @@
-"""Ownership: reduce what a source wants to what it may write beside the other sources.
+"""Decide which values a source may write when other sources supply data for the same objects.
 
-This takes the matches and gives a :class:`Resolution`. Suppose that NetBox gives device sw1 the serial ``A`` and the
-tag ``core``, while a CSV file owns its serial ``B`` and has given it the tag ``audit``. NetBox then *claims* ``A`` and
-``core``, but its plan leaves the serial alone and *writes* both tags.
+This stage takes the matched rows, and returns a :class:`Resolution`.
 
-For a destination with one source, this stage changes almost nothing. ``docs/concepts/several-sources.md`` describes the
-rules for users, and the writer checks them again.
+Suppose that NetBox gives device sw1 the serial ``A`` and the tag ``core``. A CSV source already owns the serial, with
+the value ``B``, and has added the tag ``audit``. NetBox's plan then leaves the serial unchanged, and *writes* a list
+with both tags. NetBox still *claims* ``A`` and ``core``, which means that the ledger records them as NetBox's values.
+
+If there is only one source, this stage changes almost nothing. ``docs/concepts/several-sources.md`` describes the rules
+for users. The writer checks the same rules again.
 """
 
 from __future__ import annotations
@@ -23,12 +25,12 @@ from producers.planner.problems import Problems
 
 @dataclass(frozen=True, slots=True)
 class Resolution:
-    """The desired objects, before and after they have yielded to other sources.
+    """The desired objects, before and after conflicts with other sources are decided.
 
     Attributes:
         matches: The matches, with each row under the name that its object has after the plan.
-        claimed: The objects as the source wants them. A value that loses is still claimed, so that it can take over
-            when its owner lets go.
+        claimed: The objects as the source wants them. A value that loses a conflict is still claimed, so that it can
+            take over when the owner releases the field.
         written: The objects as the plan writes them.
         forced: The fields that ``--force-conflicts`` or a person's choice takes over, by node.
         lost_links: The ends on which each link lost a conflict. Such a link is claimed, but not written.
@@ -46,7 +48,7 @@ def resolve_ownership(context: PlanningContext, source_matches: Matches, problem
     matches = keep_current_names(context, source_matches, problems)
     claimed = build_desired_objects(context, matches, problems)
 
-    # Which links an object keeps depends on those that all the others have won, so conflicts are decided first.
+    # The links that an object keeps depend on the links that other objects win, so conflicts are decided first.
     decided = decide_conflicts(context, matches, claimed, problems)
     links = LinkAdjuster(context, matches, claimed.values(), decided.lost_links.keys(), problems)
 

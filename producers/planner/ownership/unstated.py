@@ -1,20 +1,27 @@
-"""Unstated values: tell what a source fails to repeat from what it takes back or lets go of (ADR 0081).
+"""Decide what it means when a source stops supplying a value (ADR 0081).
 
-Suppose that a sheet has supplied the serial of sw1, and that its next export does not state it:
+Suppose that a spreadsheet has supplied the serial of sw1, and that the next export does not contain the serial. There
+are three possible meanings:
 
-==========================================================  =====================================================
-The cell is blank.                                          It *takes the value back*.
-The cell is missing, or has a marker such as N/A.           It is *silent*.
-An ``update_only`` entry has no row.                        It is silent.
-The row would be in a nested list that is missing.          It is silent.
-An ordinary entry has no row, and the delete must wait.     It is silent.
-An ordinary entry has no row, and the object is to stay.    It *lets go*.
-The field has left the mapping.                             It lets go.
-==========================================================  =====================================================
+==================================================================  ===================================
+Situation                                                           Meaning
+==================================================================  ===================================
+The cell is blank.                                                  The source *clears* the value.
+The cell is missing, or has a marker such as N/A.                   The value is unknown (*unstated*).
+An ``update_only`` row is missing.                                  The value is unstated.
+The nested list that would contain the row is missing.              The value is unstated.
+An ordinary row is missing, and the delete of sw1 must wait.        The value is unstated.
+An ordinary row is missing, and sw1 is not going to be deleted.     The source *releases* ownership.
+The field was removed from the mapping.                             The source releases ownership.
+==================================================================  ===================================
 
-A silent source's value stays in the claim as *unstated*. In the other cases it leaves the claim, and the ledger takes
-it for released if it stays in Infrahub. So if another source states a value that is taken back, the plan *retracts* it.
-Otherwise the same blank would take it back again as soon as that source is silent.
+A *claim* is the ledger's record of the values that a source has given an object. An unstated value stays in the claim,
+and is marked as unstated. A cleared or released value is removed from the claim. If the value remains in Infrahub, the
+ledger remembers it as a value that this source has released.
+
+A cleared value remains in Infrahub if another source still supplies it. The plan then *retracts* the value, so that the
+ledger no longer attributes the value to this source. Without the retraction, the same blank cell would clear the value
+later, when the other source stopped supplying it.
 """
 
 from __future__ import annotations
@@ -39,7 +46,7 @@ from producers.planner.problems import Problems
 
 
 class UnstatedValueFinder:
-    """Sorts what a source no longer states. It changes nothing.
+    """Classifies the values that a source no longer states. It changes nothing.
 
     Args:
         untouched: The nodes whose claims are carried over, because their rows are skipped or in a missing list.
@@ -62,24 +69,24 @@ class UnstatedValueFinder:
         self._problems = problems
         self._unlisted = resolution.matches.unlisted
         self._untouched = untouched
-        # Without a rival, letting go has the same effect, and leaves less to remember.
+        # If no other source claims a node, releasing it has the same effect, and needs less storage.
         self._undeleted = undeleted & context.claims.shared
 
     def keep_unstated(self, node_id: str, claim: Claim | None, stated: Claim | None) -> Claim | None:
-        """Return the new claim on a node, completed by what the source has said before and is silent about now.
+        """Return the new claim on a node, extended by the source's earlier values that are now unstated.
 
         ``stated`` is the part of ``claim`` that comes from the planned rows.
         """
         node = self._nodes.get(node_id)
         previous = self._get_previous_claim(node_id, claim)
-        if node is None or previous is None or not self._context.is_sync:  # A document lets go of what it omits.
+        if node is None or previous is None or not self._context.is_sync:  # A document releases what it omits.
             return claim
         missing = set(previous.all_fields).difference(stated.all_fields if stated else ())
         omitted = [name for name in missing if self._is_unstated(node, name, previous)]
         if not omitted:
             return claim
 
-        if claim is None:  # What is left keeps nobody from deleting the object.
+        if claim is None:  # The remaining claim must not block the object's delete.
             claim = Claim(update_only=True if previous.identity else previous.update_only)
         if not claim.has_row:  # A row that returns finds its object again, unless it has found another by now.
             row_keys = [key for key in previous.row_keys if (node.kind, key) not in self._planned_row_keys]
@@ -88,9 +95,9 @@ class UnstatedValueFinder:
         return claim.with_unstated([*claim.unstated, *omitted])
 
     def remember_unmapped(self, node_id: str, claim: Claim | None) -> Claim | None:
-        """Return the new claim on a node, with what the source last said in the fields that it has let go of.
+        """Return the new claim on a node, with hashes of the source's last values in the fields that it has released.
 
-        Otherwise a value that has lost would return as a new one, and win while the owner is silent.
+        Otherwise a value that lost a conflict could return as a new value, and win while the owner's value is unstated.
         """
         state = self._claims.get(node_id)
         previous = self._get_previous_claim(node_id, claim)
@@ -152,7 +159,7 @@ class UnstatedValueFinder:
         return keys
 
     def _is_unstated(self, node: NodeRecord, name: str, previous: Claim) -> bool:
-        """Return whether the source is silent about a field of its previous claim that no planned row states."""
+        """Return whether a field of the previous claim, which no planned row states, counts as unstated."""
         if name in previous.values:
             return self._lacks_cell(node.id, name)
         peers = [peer for _, peer in self._list_links(previous.select([name]))]
@@ -165,7 +172,7 @@ class UnstatedValueFinder:
         return name in previous.links and reverse is not None and self._lacks_cell(peers[0].id, reverse)
 
     def _lacks_cell(self, node_id: str, name: str) -> bool:
-        """Return whether the source still maps a field of a node, but does not say what it is."""
+        """Return whether the source still maps a field of a node, but has no data for the field."""
         mapped = self._context.mapping.kinds.get(self._nodes[node_id].kind)
         if mapped is None or not any(name in entry.claimed_fields for entry in mapped.entries):
             return False
@@ -184,9 +191,9 @@ class UnstatedValueFinder:
         return not is_in_row or name in record.first_values or name in self._problems.get_incomplete_fields(record)
 
     def find_retracted(self, node_id: str, claim: Claim | None) -> Claim | None:
-        """Return what the source has supplied and now denies, but must leave in place for another source.
+        """Return the values that the source has supplied and now clears, but that must stay for another source.
 
-        ``claim`` is its new claim on the node. The result is None if there is nothing of the sort.
+        ``claim`` is the source's new claim on the node. The result is None if there are no such values.
         """
         node, state = self._nodes.get(node_id), self._claims.get(node_id)
         if node is None or state is None or not self._claims.has_other_sources:
@@ -208,7 +215,7 @@ class UnstatedValueFinder:
         return None if retracted.is_empty else retracted
 
     def list_unstated_fields(self, changes: Sequence[ClaimChange]) -> dict[str, list[str]]:
-        """Return the fields whose values the source stops stating without taking them back, by node id.
+        """Return the fields whose values the source stops stating without clearing them, by node id.
 
         An object that is dropped or in a missing list is left out, with the links to it. The pass reports it already.
         """
@@ -232,7 +239,7 @@ class UnstatedValueFinder:
         return unstated
 
     def find_protected_fields(self, node: NodeRecord, state: ObjectOwnership) -> set[str]:
-        """Return the fields in which the removal of an unstated value stays a manual edit, as its ``on_drift`` asks.
+        """Return the fields in which ``on_drift`` protects the manual removal of an unstated value.
 
         Their baselines must stay. Otherwise a row that returns would find no edit, and write the value again.
         """
@@ -269,7 +276,7 @@ class UnstatedValueFinder:
         return links
 
     def _has_cell(self, node_id: str, name: str) -> bool:
-        """Return whether the source has a usable row for a node that says what a field is, if only a blank."""
+        """Return whether the source has a usable row for a node with a value for a field. A blank counts as a value."""
         item = self._claimed.get(node_id)
         if item is None or self._problems.is_skipped(item.record):
             return False
@@ -278,7 +285,7 @@ class UnstatedValueFinder:
         return name in item.values or name in item.peers
 
     def _has_link_cell(self, node: NodeRecord, name: str, peer: PeerPointer) -> bool:
-        """Return whether the row at either end of a link says what its end is."""
+        """Return whether the row at either end of a link has a value for its end."""
         if self._has_cell(node.id, name):
             return True
         reverse = self._claims.find_reverse_name(node, name, peer)
@@ -288,8 +295,8 @@ class UnstatedValueFinder:
 def mark_waiting_deletes_unstated(context: PlanningContext, wanted: PlanContent, safe: PlanContent) -> list[Change]:
     """Return a change that marks the values as unstated, for each object whose delete is not in the safe plan.
 
-    The source keeps such an object until it is deleted. Only a rival needs to know that it has no row, so this
-    leaves out the kinds that no other source has.
+    The source keeps its claim on such an object until the object is deleted. Only competing sources need to know that
+    the row is missing, so kinds that no other source claims are left out.
     """
     settled = {*safe.targets, *collect_removed(safe.deletes)}
     removed = collect_removed(wanted.deletes)
@@ -321,7 +328,7 @@ def warn_about_unstated_values(
     if not objects:
         return []
 
-    objects.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # A device says more than three of its ports.
+    objects.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # Devices are better examples than ports.
     examples = []
     for ref, names in objects[:MAX_EXAMPLES]:
         examples.append(f"{format_object(ref.kind, ref.identity)} ({', '.join(names)})")
@@ -329,4 +336,4 @@ def warn_about_unstated_values(
         examples.append(f"and {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
     count = sum(len(names) for _, names in objects)
     values = format_count(count, "value")
-    return [f"{context.source} no longer states {values}, and erases none: {'; '.join(examples)}."]
+    return [f"{context.source} no longer states {values}, which this plan does not erase: {'; '.join(examples)}."]

@@ -1,5 +1,8 @@
-"""Tell the reviewer what a plan does and what it leaves out. Nothing here changes an operation.
+"""Tell the reviewer what a plan does and what it leaves out.
 
-``coverage`` has a line for each object. ``root_causes`` groups the skipped rows into problems, and
-``mapping_warnings`` notices a mapping that no longer fits its source or its schema.
+This package never changes the plan's operations.
+
+* ``coverage`` builds a report with one line for each object.
+* ``root_causes`` groups the skipped rows by the problem that caused them to be skipped.
+* ``mapping_warnings`` warns when the mapping no longer matches the source's data or Infrahub's schema.
 """

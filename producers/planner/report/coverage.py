@@ -1,6 +1,9 @@
-"""The coverage report: one line for every object that was considered, whether or not the plan changes it.
+"""Build the coverage report, which has one line for every object that the planner considered.
 
-Reviews are built from it. The freshness check and reverts rely on the observed values in the lines of updates.
+The report includes the objects that the plan does not change. The review of a plan is built from this report.
+
+For an update, the line records the values that Infrahub had at the time of planning. The writer uses these values to
+detect a stale plan, and a revert uses them to undo the update.
 """
 
 from __future__ import annotations
@@ -75,7 +78,7 @@ def build_coverage(
 
 
 def record_remaining_differences(computed: ComputedPlan, content: PlanContent) -> PlanContent:
-    """Return a plan whose changes know what they leave different, so that their lines still say it if skipped."""
+    """Return a plan whose changes record their remaining differences, so that skipped changes still report them."""
     desired = {draft.operation.target: draft.desired for draft in computed.drafts}
     changes = []
     for change in content.changes:
@@ -117,7 +120,7 @@ def _classify_remaining_difference(item: DesiredObject, problems: Problems) -> D
 
 
 def get_source_id(record: SourceRecord) -> str:
-    """Return what tells a row from the others of its entry if its identity does not."""
+    """Return an id that distinguishes a row from the other rows of its entry, for when its identity does not."""
     return record.row_id or f"row {format_row_number(record.row_number, record.item_numbers)}"
 
 
@@ -165,7 +168,7 @@ def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iter
 
 
 class _LineBuilder:
-    """Builds the lines that belong to a mapping entry, which are all but those of a ``DeletePlan``."""
+    """Builds the lines that belong to a mapping entry. Only the lines of a ``DeletePlan`` have no entry."""
 
     def __init__(self, context: PlanningContext, problems: Problems) -> None:
         self._context = context
@@ -227,7 +230,7 @@ class _LineBuilder:
     def _describe_update(self, draft: Draft, node: NodeRecord) -> dict[str, Any]:
         observed = self._context.destination.describe_fields(node, draft.changed)
         desired = draft.operation.field_values
-        peer_ids = {}  # By these, the freshness check knows the replaced peers even after a rename.
+        peer_ids = {}  # These ids let the freshness check recognise the replaced peers even after a rename.
         for name in draft.list_changed_links():
             if pointers := node.get_pointers(name):
                 peer_ids[name] = sorted(pointer.id for pointer in pointers)
@@ -317,14 +320,14 @@ class _LineBuilder:
         return line
 
     def cover_unmatched_nodes(self, matches: Matches) -> Iterator[CoverageLine]:
-        """Yield the lines that explain why a node without a row is not a delete."""
+        """Yield the lines that explain why a node without a row is not deleted."""
         for node in matches.unmatched:
             if is_ignored(self._context, node):
                 continue
             if node.ref is None:
                 yield self._cover_unmatchable(node, node.unidentified_reason)
             elif len(self._context.destination.find(node.ref)) > 1:
-                yield self._cover_unmatchable(node, "others there have the same identity")
+                yield self._cover_unmatchable(node, "other objects in Infrahub have the same identity")
             elif referrer := matches.referenced.get(node.id):
                 entry = self._context.mapping.kinds[node.kind].entries[0]
                 reason = f"in use as a peer of {referrer}"

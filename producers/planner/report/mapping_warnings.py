@@ -1,22 +1,26 @@
-"""Noticing that the files of ``init`` are behind the source or ahead of the schema, and saying what helps.
+"""Warn when the files that ``init`` generated no longer match the source's data or Infrahub's schema.
 
-This module only words advice and warnings. Nothing in it changes what a plan writes.
+This module only produces advice and warnings, and never changes what a plan writes. It covers two situations.
 
-*Ahead of the schema.* ``init`` has written a schema extension with the attribute ``rack_unit``, and nobody has loaded
-it. That field then waits (see ``extract.narrowing``), and :func:`advise_loading` gives the command that loads it.
+*The schema extension is not loaded.* Suppose that ``init`` has written an extension with the attribute ``rack_unit``,
+and that nobody has loaded it into Infrahub. The field is then not synced yet (see ``extract.narrowing``).
+:func:`advise_loading` returns the command that loads the extension.
 
-*Behind the source.* When ``init`` ran, no device had an ``asset_tag``, so it mapped no such field. Its lock file
-records that the column was empty. A month later, a row has an asset tag. Only a sync reads all rows, so each sync shows
-them to a :class:`ColumnMonitor`, which warns that ``init --update`` would now map the column. It has three steps:
+*The source has new data.* Suppose that no device had an ``asset_tag`` when ``init`` ran. So ``init`` did not map the
+column, and recorded in its lock file that the column was empty. A month later, a device gets an asset tag. Each sync
+passes its rows to a :class:`ColumnMonitor`, which warns that ``init --update`` would now map the column. The monitor
+works in three steps:
 
-1. Read from the lock what ``init`` saw of each entry. Without a usable lock, nothing is monitored.
-2. Note the columns that are *filled*, which were empty or unknown and now have a value. Also note those that are
-   *outgrown*, which are mapped and now have a value that does not fit their field. An incremental read shows
-   only the changed rows, so it also recalls what the earlier reads have noted.
-3. Warn about both, with an example of each, except where the user has decided about the column by editing the mapping.
-   The same columns go into the status of the sync without their examples, for its notification and its metric.
+1. It reads the lock file to learn which columns ``init`` saw. Without a usable lock file, nothing is monitored.
+2. It looks for two types of column in the rows. A *filled* column was empty or unknown, and now has a value. An
+   *outgrown* column is mapped, but now has a value that does not fit the Infrahub field. An incremental read returns
+   only the changed rows, so the monitor also reuses the findings of earlier reads.
+3. It warns about each such column, and names an example row. There is no warning if the user has mapped the column by
+   hand or removed it from the mapping. The columns are also listed, without examples, in the sync's status, which is
+   used for notifications and metrics.
 
-The lock also lists the endpoints that had no rows. The monitor counts those, and also warns about a *first row*.
+The lock file also lists the source's endpoints that had no rows. The monitor warns when such an endpoint gets its
+*first row*.
 """
 
 from __future__ import annotations
@@ -111,7 +115,7 @@ def build_waiting_problem(waiting: WaitingParts, advice: str) -> Problem:
 
 
 def build_load_command(schema_file: str) -> list[str]:
-    """Return the command that loads a schema file. Without ``--wait``, some API workers lack it when that ends."""
+    """Return the command that loads a schema file. ``--wait`` ensures that all API workers have the new schema."""
     return ["infrahubctl", "schema", "load", schema_file, "--wait", "60"]
 
 
@@ -176,7 +180,7 @@ class _MonitoredEntry:
     """An entry that ``init`` wrote, and what its rows have shown since.
 
     Attributes:
-        position: That of the entry in the mapping.
+        position: The position of the entry in the mapping.
         filters: Select the rows of the entry.
         known: The columns that ``init`` saw.
         empty: The columns in which ``init`` saw no value.
@@ -198,10 +202,10 @@ class _MonitoredEntry:
 
 
 class ColumnMonitor:
-    """Notices the values for which ``init`` added no field, because no row had any such value.
+    """Detects values that have no field, because no row had such a value when ``init`` ran.
 
-    Show it the rows while they are read, and then ask for its warnings. It monitors nothing without a usable lock,
-    because a mapping that was written by hand leaves out what it does not need.
+    Pass the rows to :meth:`observe` while they are read, and then ask for the warnings. Nothing is monitored without a
+    usable lock file, because a handwritten mapping leaves out columns on purpose.
     """
 
     def __init__(self, loaded: LoadedConfiguration) -> None:
@@ -277,7 +281,7 @@ class ColumnMonitor:
         return fields
 
     def observe(self, endpoint: str, row: Mapping[str, Any]) -> None:
-        """Note the monitored columns that have a value in a row. Of the row, only its name is kept."""
+        """Note the monitored columns that have a value in a row. Only the row's name is stored."""
         if endpoint not in self._entries:
             return
         columns = list_columns(row, is_text=self._is_text)
@@ -422,8 +426,8 @@ class ColumnMonitor:
         for mapped in entry.fields:
             if path in mapped.paths:
                 return True
-        # That an entry reads a column does not mean that it stores it: a tenant may only qualify a name.
-        # So only a difference from what init wrote shows a decision.
+        # An entry can read a column without storing it. For example, a tenant may only qualify a name. So only a
+        # difference from the generated mapping shows that the user has made a decision.
         generated_readers = _list_readers(self._generated, entry, path)
         current_readers = _list_readers(self._loaded.config.schema_mapping, entry, path)
         return current_readers != generated_readers
@@ -439,7 +443,7 @@ class ColumnMonitor:
 
 
 def _read_usable_lock(config_file: Path) -> InitLock:
-    """Return the lock beside a configuration. A sync does not need it, so one that is missing or damaged is empty."""
+    """Return the lock beside a configuration, or an empty lock if it is missing or damaged. Syncs do not need it."""
     try:
         return read_lock(config_file) or InitLock()
     except ApplyLedgerError:

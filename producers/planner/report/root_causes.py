@@ -1,8 +1,10 @@
-"""The problems of a finished plan as the user sees them: one ``Problem`` per root cause.
+"""Group the errors of a finished plan, so that the user sees one ``Problem`` per root cause.
 
-If 300 devices refer to sites that do not exist, that is one problem, with three examples and the number of interfaces
-that depend on them. The faults of rows come from ``problems``. Blocked deletes and open conflicts come from the
-coverage report.
+For example, 300 devices that refer to missing sites are reported as one problem. The problem names three of the devices
+as examples, and counts the interfaces that depend on the 300 devices.
+
+Errors in rows come from the ``problems`` module. Blocked deletes and unresolved conflicts come from the plan's coverage
+report, which has one line per object.
 """
 
 from __future__ import annotations
@@ -22,15 +24,16 @@ from producers.planner.problems import RootCause, get_blocked_delete_cause
 
 _CONFLICT_ADVICE = "make the sources agree, or choose a value in the dashboard or with `apply-ledger resolve`"
 _KEY_CONFLICT_ADVICE = (
-    f"if both mean the same object, {_CONFLICT_ADVICE}. If they mean two objects that once had the same key, "
-    "delete this one in Infrahub, and each source creates its own"
+    f"if both sources mean the same object, {_CONFLICT_ADVICE}. If they mean different objects that once had the "
+    "same key, delete this object in Infrahub, so that each source creates its own"
 )
 _BLOCKED_DELETE_ADVICE = (
-    "remove what is in the way in Infrahub and in any source that has it, or put the row back into the source"
+    "remove the blocking objects or links from Infrahub and from every source that has them, "
+    "or put the row back into the source"
 )
 _DISPLACED_ADVICE = (
-    f"{_BLOCKED_DELETE_ADVICE}. If another source links to it by the key that a renamed row takes, "
-    "rename this object in Infrahub"
+    f"{_BLOCKED_DELETE_ADVICE}. A renamed row needs this object's key. If another source still uses that key to link "
+    "to this object, rename this object in Infrahub"
 )
 
 
@@ -48,7 +51,7 @@ class Occurrence(NamedTuple):
 
 
 def list_problems(source: str, computed: ComputedPlan) -> list[Problem]:
-    """Return the problems of a plan of ``source``: first those of rows, then blocked deletes and open conflicts."""
+    """Return the problems of a plan of ``source``: first row problems, then blocked deletes and open conflicts."""
     occurrences = [
         *_iter_row_faults(computed),
         *_iter_unwritable(computed),
@@ -99,8 +102,8 @@ def _iter_unwritable(computed: ComputedPlan) -> Iterator[Occurrence]:
 
 def _iter_blocked_deletes(coverage: Iterable[CoverageLine], displaced: Set[str]) -> Iterator[Occurrence]:
     def rank(line: CoverageLine) -> tuple[bool, bool]:
-        # The first message stands for all. A component shares the problem of its parent, so parents come first. Among
-        # them, a displaced node comes first, because its advice includes that of the others.
+        # The first message represents the whole group. A component shares the problem of its parent, so parents come
+        # first. Among the parents, a displaced node comes first, because its advice includes the general advice.
         is_component = line.problem is not None
         return is_component, line.destination_id not in displaced
 
@@ -108,7 +111,7 @@ def _iter_blocked_deletes(coverage: Iterable[CoverageLine], displaced: Set[str])
     for line in sorted(blocked, key=rank):
         label = format_object(line.kind, line.identity)
         message = f"{label} cannot be deleted: {line.blocker}."
-        # To remove a link by name does not last: its source makes it again for as long as the node has that name.
+        # Removing a link by name does not help: its source restores the link as long as the node has that name.
         advice = _DISPLACED_ADVICE if line.destination_id in displaced else _BLOCKED_DELETE_ADVICE
         finding = Finding(code=PlanningError.code, message=message, next_action=advice)
         yield Occurrence(line.problem or get_blocked_delete_cause(line.kind).key, label, finding)
@@ -156,7 +159,7 @@ def group_occurrences(
 
 
 def _iter_findings(group: Sequence[Occurrence]) -> Iterator[Finding]:
-    """Yield a finding for each object. One that several objects share, such as a collision, is given their names."""
+    """Yield a finding for each object. A shared finding, such as a collision, is prefixed with each object's name."""
     uses = Counter(occurrence.finding for occurrence in group)
     for _, label, finding in group:
         yield finding if uses[finding] == 1 else finding.model_copy(update={"message": f"{label}: {finding.message}"})

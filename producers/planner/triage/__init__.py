@@ -1,5 +1,10 @@
-"""Divide a finished plan into what is applied now, what is held, and what is skipped. Start with ``division``.
+"""Decide whether each change of a finished plan is applied now, held for approval, or skipped.
 
-``guards`` find reasons to hold a change. ``earlier_changes``, ``retries`` and ``proposals`` allow for what became of
-earlier passes, ``selection`` applies ``--only``, and ``parts`` builds the safe and the held plan.
+* ``division`` is the entry point, so start reading there.
+* ``guards`` holds suspicious changes for approval.
+* ``earlier_changes`` handles changes that already await approval or were rejected.
+* ``retries`` handles writes that have failed before.
+* ``proposals`` handles changes that must wait for an open Proposed Change.
+* ``selection`` applies ``--only``.
+* ``parts`` builds the resulting plans: one to apply now, and one that waits for approval.
 """

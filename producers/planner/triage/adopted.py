@@ -1,9 +1,10 @@
-"""What a pruning sync does about the adopted objects that its source has dropped (ADR 0030).
+"""Decide how pruning treats *adopted* objects, which existed in Infrahub before they were first synced (ADR 0030).
 
-Suppose that switch sw1 was in Infrahub before its first sync, and has now left the source.
+Suppose that the adopted switch sw1 has disappeared from the source.
 
-* By default, sw1 stays. The pass counts it, so that the removal is not lost without a word.
-* With ``prune_adopted`` in the ``[[sync]]``, its delete is planned and held, whatever the approval rules exempt.
+* By default, sw1 stays in Infrahub. The sync reports the number of such objects, so that they do not go unnoticed.
+* With ``prune_adopted`` in the ``[[sync]]``, the delete of sw1 is planned. It always waits for approval, even if the
+  approval rules exempt such deletes.
 * With ``--prune-adopted``, a person has already consented, and sw1 is pruned like any other object.
 """
 

@@ -1,9 +1,13 @@
-"""Triage: decide which of the wanted changes are applied now, which wait for a person, and which are skipped.
+"""Decide whether each planned change is applied now, held for approval, or skipped.
 
-The pipeline plans as if nothing were held, and this last stage divides that plan. Suppose that it creates device sw1,
-updates sw2 and deletes sw3. If Infrahub has just refused the update and an approval rule covers deletes, the create is
-applied now, the delete is held, and the update is skipped as a problem. Whatever needs a change shares its fate
-(ADR 0035).
+The earlier stages of the planner build one plan, as if no change needed approval. This final stage, called *triage*,
+divides that plan. Suppose that the plan creates device sw1, updates sw2 and deletes sw3:
+
+* The create is applied now.
+* If Infrahub has recently refused the same update, the update is skipped and reported as a problem.
+* If an approval rule covers deletes, the delete is held for approval.
+
+When a change is held or skipped, the changes that depend on it are held or skipped too (ADR 0035).
 """
 
 from __future__ import annotations
@@ -57,8 +61,8 @@ class Triage(NamedTuple):
 
     Attributes:
         parts: A safe plan, a held plan, or both in that order.
-        problems: Those of the changes that the pass cannot apply.
-        needs_second_pass: Whether the next plan can hold what this one has to skip.
+        problems: The problems of the changes that the pass cannot apply.
+        needs_second_pass: Whether this plan skips changes that the next plan can hold for approval.
         standing: The earlier request for whose decision some of the changes wait.
     """
 
@@ -74,8 +78,8 @@ class _RemainingChanges(NamedTuple):
     """The changes that remain of the full plan, with their holds.
 
     Attributes:
-        attempted: The changes among which failures were looked for.
-        retries: The verdicts on those.
+        attempted: The changes that were checked for earlier failures.
+        retries: Whether to retry or skip each change that has failed before.
         waived: The holds that an option has waived.
         postpones_deletes: Whether held deletes are skipped until their links are restored.
         standing: The request that the pass leaves as it is.
@@ -102,8 +106,8 @@ def triage_changes(
     rejections = find_rejections(wanted, earlier)
     queue = ProposalQueue(wanted, _find_outdated_proposed(wanted, selection), _find_valid_deferred(wanted))
 
-    # Guards and rules judge the full plan first, so that skipping changes gets nothing past them. For example, the
-    # creates of a wrong export stay held although its deletes are skipped.
+    # Guards and rules check the full plan first, so that skipping changes cannot bypass them. For example, the creates
+    # of a wrong export stay held although its deletes are skipped.
     content, attempted, retries, waived, postpones_deletes, standing = _judge_full_plan(
         wanted, earlier, rejections, queue, request, selection
     )
@@ -117,7 +121,7 @@ def triage_changes(
         standing = None
     warnings, repeated_run = [], None
     if standing is not None:
-        earlier = earlier.without_request(standing.run_id)  # So nothing of it is withdrawn or replaced.
+        earlier = earlier.without_request(standing.run_id)  # The request is not withdrawn or replaced.
         warnings = _warn_about_postponed(content, standing)
         if standing.is_all_that_waits(content):
             repeated_run = standing.run_id
@@ -150,7 +154,7 @@ def triage_changes(
 
 
 def _has_unselected_changes(full: PlanContent, narrowed: PlanContent, standing: StandingRequest | None) -> bool:
-    """Return whether ``--only`` leaves out a write or a claim that no request has either."""
+    """Return whether ``--only`` leaves out a write or a claim that is not in the standing request either."""
     covered = set(narrowed.targets)
     if standing is not None:
         covered.update(standing.requested)
@@ -163,7 +167,7 @@ def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> li
     if not count:
         return []
     changes = format_count(count, "later change")
-    return [f"Held behind run {standing.run_id}: {changes}, which the first pass after its decision will plan."]
+    return [f"{changes} will be planned by the first pass after run {standing.run_id} is approved or rejected."]
 
 
 def _summarise_grace(content: PlanContent) -> GraceSummary:
@@ -174,9 +178,9 @@ def _summarise_grace(content: PlanContent) -> GraceSummary:
 
 
 def _find_outdated_proposed(wanted: WantedPlan, selection: Selection | None) -> list[HeldChange]:
-    """Return the proposed changes because of which the pass closes the open proposal."""
+    """Return the outdated changes that cause the pass to close the open proposal."""
     proposed = wanted.context.ledger.decisions.proposed
-    if selection is not None:  # --only closes no proposal over a change that it was not asked about.
+    if selection is not None:  # With --only, an unselected change never closes a proposal.
         proposed = [item for item in proposed if selection.selects(item.change)]
     return _find_outdated(wanted, proposed)
 
@@ -215,7 +219,7 @@ def _judge_full_plan(
     request: PlanRequest,
     selection: Selection | None,
 ) -> _RemainingChanges:
-    """Skip what was rejected, is on its way or keeps failing, and give the other changes their holds."""
+    """Skip the changes that were rejected, are already queued or keep failing, and add holds to the other changes."""
     content = rejections.skip(wanted.content)
     content = skip_with_dependents(content, queue.find_queued(), "held")
 
@@ -264,7 +268,7 @@ def _add_holds(content: PlanContent, holds: _Holds) -> PlanContent:
 def _find_holds(
     wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent, standing: StandingRequest | None = None
 ) -> tuple[_Holds, _Holds]:
-    """Return the holds in force, and those that an option waives. Some are of changes that are already skipped."""
+    """Return the holds in force, and the holds that an option waives. Some belong to changes that are skipped."""
     context = wanted.context
     stage_holds = list(_collect_stage_holds(context, wanted.computed))
     stage_holds += hold_adopted_deletes(context, content)
@@ -292,7 +296,7 @@ def _find_holds(
 
 
 def _record_waivers(part: PlanPart, waived: _Holds) -> PlanPart:
-    """Tell auditors which mass losses a plan has without a hold. ``--prune`` is routine, and has its own record."""
+    """Record the waived mass-loss holds for auditors. ``--prune`` is routine, and is recorded separately."""
     holds: set[Hold] = set()
     for change in part.content.changes:
         holds.update(hold for hold in waived.get(change.target, ()) if hold.cause == "mass_delete")
@@ -323,7 +327,7 @@ def _collect_stage_holds(context: PlanningContext, computed: ComputedPlan) -> li
 def _find_rule_holds(
     context: PlanningContext, content: PlanContent, standing: StandingRequest | None
 ) -> list[tuple[TargetId, Hold]]:
-    """Judge the changes of a standing request apart from the later ones, as the writer judges their plans."""
+    """Check the changes of a standing request separately from later changes, as the writer does with their plans."""
     if standing is None:
         return _match_rules(context, content.changes)
     waiting = standing.targets

@@ -1,13 +1,16 @@
-"""An exemption from the approval of deletes takes nothing from a device whose own delete is undecided (ADR 0032).
+"""Stop exempt deletes from removing parts of a device while the device's own delete is undecided (ADR 0032).
 
-Suppose that cables are exempt, and that a source drops switch sw1 with its cable.
+The approval rules can exempt some kinds of object, so that they are deleted without approval. Suppose that cables are
+exempt, and that switch sw1 and its cable disappear from a source.
 
-* If the plan deletes both, the cable's delete needs that of sw1 (see ``containment``), and so waits or is rejected with
-  it. That is the usual case, and needs nothing from this module.
-* The plan can also lack the delete of sw1. For example, sw1 is in its grace period, but the cable must go now because a
-  new one takes its other port. There is then nothing to need, so the cable loses its exemption.
+* Usually the plan deletes both. The cable's delete then depends on the switch's delete (see ``containment``), so they
+  wait or are rejected together. This module is not involved.
+* Sometimes the plan deletes only the cable. For example, a grace period postpones the delete of sw1, but the cable must
+  be deleted now because a new cable needs the port at its far end. No dependency protects the cable in this case, so
+  this module holds the cable's delete for approval.
 
-The writer cannot check this, because it does not know what a source has dropped. It does enforce the hold.
+The writer cannot detect the second case, because it does not know which rows have disappeared from the source. However,
+the writer does enforce the approval that the plan asks for.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ _PART_OF_DROPPED = Hold(cause="approval_rule", reason="it deletes what belongs t
 
 
 def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:
-    """Hold each exempt delete in ``content`` whose object belongs to one that only a later plan could delete."""
+    """Hold each exempt delete in ``content`` whose object's container can be deleted only by a later plan."""
     context, computed = wanted.context, wanted.computed
     exempt_kinds = get_exempt_kinds(context.ledger.approval)
     if not exempt_kinds or not context.is_sync:  # A document has no grace period, so it postpones no delete.

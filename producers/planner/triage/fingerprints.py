@@ -1,13 +1,14 @@
-"""Fingerprints of the settings that decide which rows a sync sees (ADR 0035).
+"""Detect changes to the settings that determine which rows a sync can see (ADR 0035).
 
-After a change of the address, the token, a filter or a key, a row can be missing merely because it is hidden. If a new
-filter selects only the devices of one site, all other devices look as if the source had dropped them.
+Changing the source's address, its token, a filter or a key can hide rows that still exist. For example, if a new filter
+selects only the devices of one site, all other devices appear to have been deleted from the source.
 
-Every plan of a sync therefore records a short hash of each such setting. Those of the last applied plan are the
-*confirmed* ones. While the *current* ones differ from them, a guard holds the deletes.
+Every plan of a sync therefore records a *fingerprint*, or short hash, of each such setting. The fingerprints in the
+last applied plan are called *confirmed*. As long as the *current* fingerprints differ from the confirmed fingerprints,
+deletes wait for approval.
 
-An entry for a new kind is the exception. Starting to sync wireless LANs cannot hide a device. If the mapping without
-its new kinds still has the confirmed fingerprints, the guard therefore holds only the deletes of those new kinds.
+Adding a new kind of object to the mapping is an exception. For example, starting to sync wireless LANs cannot hide a
+device. So if the new kinds are the only change to the settings, this check applies only to the deletes of those kinds.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from producers.planner.request import LedgerState
 from producers.sources.http import PAGING_SETTINGS
 
 LIST_FILTER_FINGERPRINT = {"reach of the filters": "lists"}
-"""Joins the others if the path of a filter leads through a list, which only the rows can show.
+"""An extra fingerprint for a filter whose path leads through a list. Only the rows reveal such a filter.
 
 Versions up to 0.5.0 read such a path as null. So ``tags.slug != no-sync`` starts to hide rows, although nobody has
 edited it.
@@ -42,7 +43,7 @@ _CONNECTION_SETTINGS = (
     *ConnectionSettings.model_fields,
     *PAGING_SETTINGS,
 )
-"""The settings that change how rows are fetched, but not which."""
+"""The settings that affect how rows are fetched, but not which rows are fetched."""
 
 
 def describe_changed_settings(context: PlanningContext) -> str | None:
@@ -66,8 +67,8 @@ def can_hide_kind(context: PlanningContext, kind: str) -> bool:
 def select_fingerprints(context: PlanningContext, matches: Matches, holds: Iterable[Hold]) -> Mapping[str, str] | None:
     """Return the fingerprints that count as confirmed once a plan with these holds has been applied.
 
-    New settings are confirmed by a full pass that sees every known row with them, or by the person who approves the
-    deletes that they caused. Any other plan carries the old ones forward, so that the guard keeps holding.
+    New settings are confirmed by a full pass that still sees every known row, or by the person who approves the
+    resulting deletes. Any other plan keeps the old fingerprints, so that the guard continues to hold deletes.
     """
     current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
     if context.options.only:  # A partial pass confirms nothing. Its manifest omits an empty record.
@@ -185,7 +186,7 @@ def _list_filters(entries: Iterable[EntryTable], settings: Mapping[str, Any]) ->
 
 
 def _describe_key(entry: EntryTable, mapping: CompiledMapping) -> list[str]:
-    """Return the identifiers of an entry with the columns and constants behind them, and the transforms of those."""
+    """Return the identifiers of an entry, with the columns, constants and transforms that produce them."""
     identifiers = mapping.kinds[entry.name].identifiers
     fields = [field for field in entry.fields if field.name in identifiers]
     description = [entry.name, *sorted(f"{field.name} {field.mapping} {field.static!r}" for field in fields)]

@@ -1,9 +1,10 @@
-"""Guards hold the changes that are valid, but look like an accident at the source (ADR 0035).
+"""Require approval for changes that are valid, but look like the result of a mistake in the source (ADR 0035).
 
-A guard compares the plan with what the ledger knows about this destination, and keeps no state of its own.
+Each such check is called a *guard*. A guard compares the plan with the ledger's records, and keeps no state of its own.
 
-The guards here and in ``mass_loss`` judge a finished plan. Those in ``match.similar_keys``, ``match.renames`` and
-``match.suspected_renames`` judge new keys while rows are matched.
+The guards in this module and in ``mass_loss`` check a finished plan. The guards in ``match.similar_keys``,
+``match.renames`` and ``match.suspected_renames`` run earlier. They check new keys while rows are being matched to
+Infrahub objects.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from producers.planner.triage.fingerprints import can_hide_kind, describe_change
 
 
 def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tuple[TargetId, Hold]]:
-    """Return the target of each change that a guard doubts, with the hold. A target can have several."""
+    """Return the target of each change that a guard holds, with the hold. A target can have several holds."""
     holds = []
     deletes = content.deletes
     if deletes:

@@ -1,19 +1,27 @@
-"""The guard against mass loss: a source that loses most of a kind has probably made a bad export (ADR 0035).
+"""Require approval when a source loses most objects of one kind, or most values of one field (ADR 0035).
 
-Suppose that a source maps eight devices. It *loses* a device if the plan deletes or releases it, and it loses a field
-of one if the plan clears the field or stops stating it. If six devices are lost, or the serials of six, every change
-that causes one of those losses is held. Three lost serials and three lost descriptions are not added up.
+Such a loss usually means that the export is faulty. A source *loses* an object if the plan deletes the object or
+releases ownership of it. A source loses a value if the plan clears the value, or if the source stops supplying it.
 
-A field is measured against the objects that had a value in it: if only six devices have a serial, five are most of
-them. A loss can also come in parts. Those that wait for a decision are still in the plan, but the ledger has already
-recorded those that wait for a grace period, so they are added here.
+Suppose that a source has eight devices. If it loses six devices, or six serial numbers, every change that contributes
+to the loss waits for approval. Each field is counted separately, so three lost serials and three lost descriptions do
+not add up to six.
 
-Values are also lost if they *collapse*: the serials were different from each other, and a spreadsheet has rounded them
-all to 2.10235E+11. Eight devices that go from two versions to one lose nothing.
+For a field, only the objects that had a value are counted. If only six devices have a serial, then losing five serials
+is a mass loss, however many devices there are.
 
-A document loses what its reconciles omit. What it destroys, it names on purpose, so that is no loss (ADR 0030).
+A loss can be spread over several syncs. Earlier losses that await approval are still part of the plan, so they are
+counted automatically. Objects whose deletes wait for a grace period are no longer among the plan's changes, so this
+module adds them to the count.
 
-A release writes nothing, but frees the fields for any other source that claims them, which then overwrites them.
+Values are also lost if many distinct values *collapse* into one. For example, a spreadsheet may round all serials to
+2.10235E+11. In contrast, upgrading eight devices from two software versions to one version is not a loss.
+
+A document loses the objects that are deleted because a ``reconcile`` operation omits them. Objects that a document
+destroys explicitly do not count, because those deletes are intentional (ADR 0030).
+
+Releasing ownership counts as a loss even though it writes nothing, because other sources can then overwrite the
+released fields.
 """
 
 from __future__ import annotations
@@ -34,7 +42,7 @@ from producers.planner.extract.records import NodeRecord
 from producers.planner.model import ComputedPlan, Draft, Matches, PlanningContext, Row
 
 MIN_MASS_LOSS = 5
-"""The number of objects from which a loss is doubted. A prune is doubted however few objects it deletes."""
+"""The minimum number of objects in a mass loss. This minimum does not apply to a prune."""
 
 
 class Loss(NamedTuple):
@@ -46,7 +54,7 @@ class Loss(NamedTuple):
 
 
 Losses = Mapping[TargetId, Set[Loss]]
-"""The losses in which each change has a part. A change that loses nothing is not listed."""
+"""The losses that each change contributes to. A change that loses nothing is not listed."""
 
 _LostNodes = Mapping[tuple[str, str | None], Set[str]]
 """The node ids of some losses, by their kind and field."""
@@ -86,7 +94,7 @@ def _iter_deleted_objects(context: PlanningContext, delete: Change, omitted: Set
 
 
 def _iter_dropped_claims(context: PlanningContext, change: Change, unlisted: Set[str]) -> Iterator[Loss]:
-    if change.target in unlisted:  # A host that does not answer loses nothing.
+    if change.target in unlisted:  # A missing nested list, such as from an unreachable host, is not a loss.
         return
     previous = context.claims.get_own_claim(change.target)
     if change.claim is None or previous is None or _is_gone(context, change.kind, change.target):
@@ -96,7 +104,7 @@ def _iter_dropped_claims(context: PlanningContext, change: Change, unlisted: Set
         return
     kind = context.schema.kinds[change.kind]
     previous, claim = previous.stated, (change.claim.claim or Claim()).stated
-    if claim.row_keys and previous.identity:  # The entry has become ``update_only``, and so lets go of its identifiers.
+    if claim.row_keys and previous.identity:  # The entry has become ``update_only``, and so releases its identifiers.
         previous = previous.omit(previous.identity)
     for name, value in previous.values.items():
         if name in kind.attributes and _is_cleared(value, claim.values.get(name)):
@@ -120,7 +128,7 @@ def _iter_cleared_fields(draft: Draft) -> Iterator[Loss]:
 
 
 def _iter_collapsed_values(context: PlanningContext, computed: ComputedPlan) -> Iterator[Loss]:
-    """Yield the different values that one value replaces, in the fields where most values differ from each other."""
+    """Yield a loss for each of many distinct values that one value replaces, in fields with mostly distinct values."""
     for (kind, field), nodes_by_new_value in _group_overwritten_nodes(context, computed.drafts).items():
         collapsed: set[str] = set()
         for node_ids in nodes_by_new_value.values():
@@ -136,7 +144,7 @@ def _iter_collapsed_values(context: PlanningContext, computed: ComputedPlan) -> 
 def _group_overwritten_nodes(
     context: PlanningContext, drafts: Sequence[Draft]
 ) -> Mapping[tuple[str, str], Mapping[str, Set[str]]]:
-    """Return the nodes in which a new value of the source replaces another, by kind and field, and by that value."""
+    """Return the nodes whose value the source overwrites with a new value, by kind and field, then by new value."""
     groups: dict[tuple[str, str], dict[str, set[str]]] = defaultdict(lambda: defaultdict(set))
     for draft in drafts:
         node = draft.node
@@ -168,7 +176,7 @@ def _get_current_value(node: NodeRecord, name: str) -> Any:
 
 
 def _iter_waiting_losses(context: PlanningContext, computed: ComputedPlan) -> Iterator[Loss]:
-    """Yield the held losses that a plan repeats. Junk stays junk, even if most of its column has been repaired."""
+    """Yield the held losses that a plan repeats. A bad value stays held even if most of its column is repaired."""
     updates: dict[str, Draft] = {draft.node.id: draft for draft in computed.drafts if draft.node is not None}
     for held in context.ledger.decisions.waiting:
         draft = updates.get(held.target)
@@ -207,7 +215,7 @@ def _is_empty(value: Any) -> bool:
 
 
 def _is_gone(context: PlanningContext, kind: str, node_id: str) -> bool:
-    """Return whether a claimed node no longer exists. One whose kind has left the mapping was merely not read."""
+    """Return whether a claimed node no longer exists. A node whose kind has left the mapping was merely not read."""
     if node_id in context.destination.nodes:
         return False
     return kind in context.mapping.kinds or kind not in context.schema.kinds or not context.claims.is_mapped(node_id)
@@ -219,7 +227,7 @@ def _is_gone(context: PlanningContext, kind: str, node_id: str) -> bool:
 def hold_mass_losses(
     context: PlanningContext, computed: ComputedPlan, content: PlanContent, losses: Losses
 ) -> list[tuple[TargetId, Hold]]:
-    """Hold the changes of ``content`` that have a part in a mass loss, and the creates of a kind that is lost.
+    """Hold the changes of ``content`` that contribute to a mass loss, and the creates of a kind with a mass loss.
 
     New rows do not make up for missing ones: a wrong export or a wrong key replaces every object with another.
     """
@@ -227,7 +235,7 @@ def hold_mass_losses(
     for change in content.changes:
         for loss in losses.get(change.target, ()):
             lost_nodes[loss.kind, loss.field].add(loss.node_id)
-    # A part of a lost column may have been postponed behind a request. It stays in doubt if the rest was rejected.
+    # Part of a lost column may have been postponed behind a request. That part stays held if the rest was rejected.
     for item in context.ledger.decisions.list_rejected_items():
         for loss in losses.get(item.target, ()):
             if loss.field is not None and (loss.kind, loss.field) in lost_nodes:
@@ -266,7 +274,7 @@ def _hold_lost_objects(
 
 
 def _find_pruned_kinds(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> set[str]:
-    """Return the kinds in which a loss is doubted however small it is."""
+    """Return the kinds to which ``MIN_MASS_LOSS`` does not apply."""
     if not context.is_sync:  # To remove one entry from a document is an ordinary edit, even if it was the last one.
         members = [item for change in content.changes for item in change.cascade]
         counts = Counter(item.kind for item in members if item.id in computed.omitted)
@@ -279,7 +287,7 @@ def _find_pruned_kinds(context: PlanningContext, computed: ComputedPlan, content
 
 
 def _find_earlier_drops(context: PlanningContext, computed: ComputedPlan, kind: str) -> set[str]:
-    """Return the nodes that earlier passes have released and this one would prune later, unless that was approved."""
+    """Return the nodes that earlier passes released and that are still in a grace period, except approved losses."""
     node_ids: set[str] = set()
     for line in computed.coverage:
         if line.due_at is None or line.kind != kind or line.destination_id is None:
@@ -290,7 +298,7 @@ def _find_earlier_drops(context: PlanningContext, computed: ComputedPlan, kind: 
 
 
 def _find_mapped_nodes(context: PlanningContext, matches: Matches, kind: str) -> set[str]:
-    """Return the nodes that the source has mapped so far, except those that it has only because of a rejection."""
+    """Return the nodes that the source has mapped so far, except nodes that remain only because of a rejection."""
     node_ids = {node.id for node in context.destination.nodes.values() if node.kind == kind}
     mapped = set(filter(context.claims.is_mapped, node_ids))
     if not context.is_sync:  # Even the first pass of a document can delete, so what it lists counts from the start.
@@ -334,7 +342,7 @@ def _find_filled_nodes(
 def _keeps_value(row: Row, node: NodeRecord, name: str) -> bool:
     """Return whether a field has a value both in a node and in its row.
 
-    No claim need show that: a first pass has none, and the devices of a site are claimed on the devices.
+    The claims may not show this: a first pass has no claims, and a site's device list is claimed on the devices.
     """
     if name in row.peers:
         return bool(row.peers[name] and node.get_pointers(name))
@@ -344,7 +352,7 @@ def _keeps_value(row: Row, node: NodeRecord, name: str) -> bool:
 
 
 def record_held_loss(context: PlanningContext, change: Change, losses: Losses) -> Change:
-    """Return a change whose claim says what it loses, if it is held and has no write to show that.
+    """Return a change with its loss recorded in its claim, if the change is held and has no write that shows the loss.
 
     Lost fields count only if this guard holds them. A release counts under any hold, because later passes must know
     that its row was missed. A doubted rename loses the old key.

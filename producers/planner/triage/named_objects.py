@@ -1,14 +1,16 @@
 """Find the objects that a user names with ``--only``.
 
-A *term* names an object in one of the forms of ``ledger.plan.selectors``, such as ``sw1 / eth0`` or ``DcimDevice sw1``.
-It is looked up among the rows of the source, including the invalid and the filtered ones, and among the nodes.
+Each value of ``--only`` is a *term*, such as ``sw1 / eth0`` or ``DcimDevice sw1``. ``ledger.plan.selectors`` defines
+the syntax. This module searches for the term in Infrahub's objects and in the source's rows, including invalid rows and
+rows that a filter excludes.
 
-The result must lead to the object's line in the plan, even if the object has neither a node nor a valid name. Lines are
-therefore recognised by their *line key*, which is the first of these that an object has:
+The caller then needs to find the object's line in the plan's report. This must work even if the object has no valid
+name and does not exist in Infrahub. Each line is therefore identified by a *line key*:
 
-1. its node id,
-2. its place in the source, if it is skipped and its line names it that way,
-3. the id of its create.
+1. If the object exists in Infrahub, the key is its Infrahub id.
+2. Otherwise, if the row is skipped and the report identifies it by its position in the source, the key is that
+   position.
+3. Otherwise, the key is the id of the operation that would create the object.
 """
 
 from __future__ import annotations
@@ -35,12 +37,12 @@ class NamedObject:
     """An object under one of its names. A node that is being renamed has two.
 
     Attributes:
-        name: As ``format_name`` gives it. ``UNKNOWN_PART`` stands for a parent whose name cannot be told.
+        name: The result of ``format_name``. ``UNKNOWN_PART`` stands for a parent whose name is unknown.
         identity: The fields of that name. It is empty if they are not known.
         node_id: Its node, if it has one.
         create_id: The id of its create, if it has a row with a name but no node.
         record: Its row, if the mapping selects one.
-        excluded: Its row, if a filter excludes that. The object then has only a kind and a name besides.
+        excluded: Its row, if a filter excludes the row. Only ``kind`` and ``name`` are then also set.
     """
 
     kind: str
@@ -53,7 +55,7 @@ class NamedObject:
 
     @property
     def line_keys(self) -> list[str]:
-        """The keys that its line can have. Those of a new object depend on whether it is created or skipped."""
+        """The possible keys of its line. The key of a new object depends on whether it is created or skipped."""
         if self.node_id is not None:
             return [self.node_id]
         keys = [] if self.create_id is None else [self.create_id]
@@ -63,12 +65,12 @@ class NamedObject:
 
     @property
     def primary_line_key(self) -> str | None:
-        """What tells the object from others of the same name. An excluded row has nothing of the sort."""
+        """The key that distinguishes the object from others with the same name. None for an excluded row."""
         return next(iter(self.line_keys), None)
 
 
 def get_line_key(line: CoverageLine) -> str:
-    """Return the key of a line. That of a change is its target."""
+    """Return the key of a line. The key of a change is its target."""
     if line.destination_id is not None:
         return line.destination_id
     if SOURCE_ID in line.identity:
@@ -146,7 +148,7 @@ def _iter_excluded_rows(context: PlanningContext, matches: Matches) -> Iterator[
 
 
 def _match_in_part(context: PlanningContext, term: str, incomplete: Sequence[NamedObject]) -> list[NamedObject]:
-    """Return the objects that may have a name, such as an ``eth0`` whose device is unknown for ``sw1 / eth0``."""
+    """Return the objects whose incomplete names fit a term. An ``eth0`` of an unknown device fits ``sw1 / eth0``."""
     reading = ObjectSelector(name=term).list_readings()[-1]
     if reading.kind is not None and reading.kind in context.schema.kinds:
         kinds = context.schema.concrete_kinds(reading.kind)

@@ -1,8 +1,11 @@
-"""Divide the changes of a pass into the safe plan and the held plan (ADR 0035).
+"""Divide the changes of a sync into a safe plan and a held plan (ADR 0035).
 
-If the create of device sw1 has a hold, it goes into the held plan, and so do its interfaces, which need it. All other
-changes go into the safe plan, which is applied at once. Each plan also records which settings it confirms, and which
-changes of earlier passes it withdraws.
+The *safe plan* is applied immediately, and the *held plan* waits for approval. For example, if the creation of device
+sw1 needs approval, it goes into the held plan. The interfaces of sw1 depend on the device, so they go there too. All
+other changes go into the safe plan.
+
+Each plan also records the source settings that later syncs are compared with (see ``fingerprints``). In addition, it
+lists the changes from earlier syncs that it cancels or replaces.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ class PlanPart:
         fingerprints: The settings that count as confirmed once it is applied.
         withdraws: The waiting, rejected and proposed changes that it ends or replaces.
         duplicate_of: A run that already waits with the same changes, so that this plan need not be committed.
-        backlog: The proposals that are ahead of the pass. Only its first plan has them.
+        backlog: The proposals that are queued ahead of the pass. This is set only on the first plan of a pass.
     """
 
     content: PlanContent
@@ -52,7 +55,7 @@ def divide_changes(
 ) -> list[PlanPart]:
     """Divide ``queue.ready`` into the safe plan, the held plan, or both in that order.
 
-    The first also lists what does not change. ``repeated_run`` is the standing request, if nothing else waits.
+    The first plan also lists the unchanged objects. ``repeated_run`` is the standing request, if nothing else waits.
     """
     context, matches = wanted.context, wanted.computed.matches
     content = queue.ready

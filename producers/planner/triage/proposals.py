@@ -1,19 +1,27 @@
-"""Proposals: what a pass must skip, because a source has only one open Proposed Change at a time (ADR 0042).
+"""Skip the changes that must wait because a source can have only one open Proposed Change at a time (ADR 0042).
 
-The changes of a source form a queue. Suppose that an update of device sw1 is proposed, a person has meanwhile approved
-the delete of sw2, and the source now adds sw3:
+The changes of a source form a queue. Suppose that an update of device sw1 is in an open Proposed Change, or *proposal*.
+A person has since approved the delete of sw2, and the source now adds sw3. The queue has this order:
 
-1. The open proposal, with sw1, comes first. It is never edited. It stays until a person merges or closes it, or a pass
-   closes it because one of its changes is outdated (see ``wanted``), or because the pass writes sw1 directly.
-2. The approved run, with sw2, is *deferred*. The first pass after the end of the proposal proposes it.
-3. New changes, such as sw3, are skipped until a pass that has nothing ahead of it.
+1. The proposal for sw1 comes first, and is never edited. It normally stays open until a person merges or closes it. A
+   sync closes the proposal if one of the proposed changes is outdated (see ``wanted``), or if the sync writes to sw1
+   directly.
+2. The approved delete of sw2 is *deferred*. After the open proposal is merged or closed, the next sync proposes the
+   delete.
+3. New changes, such as the creation of sw3, are skipped until nothing is ahead of them in the queue.
 
-A delete also waits while an object in its cascade has a change in the queue, or while another source claims its object
-in an open proposal. In the second case, a deferred run with the delete gives up its place in the queue until then. A
-pass that writes directly skips such deletes too, but does not wait for its source's open proposal.
+A delete also waits in two other cases:
 
-Branch-agnostic writes cannot be proposed. They are held, and applied directly after the decision. A pass has only one
-held plan, so its other held changes are skipped meanwhile.
+* The delete would cascade to an object that has a change in the queue.
+* Another source's open proposal supplies data for the object. If the delete is in a deferred run, other changes can
+  overtake that run until the other proposal is merged or closed.
+
+A sync that writes directly to Infrahub also skips these deletes. However, it does not wait for its own source's open
+proposal.
+
+Branch-agnostic data is shared by all Infrahub branches, so writes to that data cannot be proposed. These writes wait
+for approval, and are then applied directly. A sync can submit only one plan for approval, so other changes that need
+approval are skipped in the meantime.
 """
 
 from __future__ import annotations
@@ -34,12 +42,12 @@ from producers.planner.triage.wanted import WantedPlan
 
 
 class QueueReport(NamedTuple):
-    """What a pass means for the queue.
+    """The effect of a pass on the queue.
 
     Attributes:
-        ready: Its changes, without the skipped ones.
-        withdrawn: The proposed changes because of which it closes the open proposal.
-        backlog: What is ahead of its changes.
+        ready: The changes of the pass that are not skipped.
+        withdrawn: The proposed changes that cause the pass to close the open proposal.
+        backlog: The proposal and the approved run that are ahead of the pass's changes.
     """
 
     ready: PlanContent
@@ -49,7 +57,7 @@ class QueueReport(NamedTuple):
 
 
 class _DeferredRun(NamedTuple):
-    """An approved run that waits. ``rival`` is another source's open proposal that claims an object that it deletes."""
+    """A queued approved run. ``rival`` is another source's open proposal that claims an object the run deletes."""
 
     run_id: str
     changes: Sequence[HeldItem]
@@ -69,11 +77,11 @@ class ProposalQueue:
         # An outdated proposal is about to be closed, and a pass that writes directly does not wait for one.
         self._proposal_ahead = ledger.decisions.proposal if self._is_proposing and not self._outdated else None
         self._deferred = _list_deferred_runs(wanted, deferred)
-        # The writer would refuse a run that has a rival, so no pass tries to propose it.
+        # The writer would refuse a run that has a competing proposal, so no pass tries to propose that run.
         self._next_run_id = next((run.run_id for run in self._deferred if run.rival is None), None)
 
     def find_queued(self) -> dict[TargetId, str]:
-        """Return why each change that is already on its way is skipped, by target."""
+        """Return the reason for skipping each change that is already approved or proposed, by target."""
         reasons = {}
         for run in self._deferred:
             for change in run.changes:
@@ -91,7 +99,7 @@ class ProposalQueue:
 
         if self._outdated:
             withdrawn, cause = self._outdated, "a fresh plan would drop, hold or alter"
-        else:  # Only a pass that writes directly has any of these. ``find_queued`` keeps them out of the others.
+        else:  # Only a pass that writes directly can replace proposed changes. Other passes skip them as queued.
             withdrawn = [change for change in ledger.decisions.proposed if change.target in written]
             cause = "it replaces"
 
@@ -102,8 +110,8 @@ class ProposalQueue:
         for run in self._deferred:
             if run.rival is not None:
                 warnings.append(
-                    f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' claims in "
-                    f"{run.rival.url}. It waits until that proposal is merged or closed."
+                    f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' uses in "
+                    f"{run.rival.url}. The run waits until that Proposed Change is merged or closed."
                 )
 
         backlog = Backlog(
@@ -127,7 +135,7 @@ class ProposalQueue:
 
 
 def _list_deferred_runs(wanted: WantedPlan, changes_by_run: Mapping[str, Sequence[HeldChange]]) -> list[_DeferredRun]:
-    """Return those of some deferred runs that have no outdated claim, oldest first."""
+    """Return the deferred runs that have no outdated claim, oldest first."""
     runs = []
     for run_id, changes in changes_by_run.items():
         claims = [claim for claim in wanted.context.ledger.decisions.waiting_claims if claim.approval.run_id == run_id]
@@ -175,7 +183,7 @@ def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId])
 
 
 def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
-    """Skip the held changes that need the safe plan, because the default branch lacks that until it is merged."""
+    """Skip the held changes that depend on the safe plan, which reaches the default branch only when it is merged."""
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
     need_safe_plan = find_dependents(content.changes, content.targets - in_held_plan)
@@ -185,7 +193,7 @@ def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dic
 def _skip_mixed_writes(
     context: PlanningContext, content: PlanContent, in_held_plan: Set[TargetId]
 ) -> dict[TargetId, str]:
-    """Give the held plan to the branch-agnostic writes alone, unless all of them need an ordinary write first."""
+    """Reserve the held plan for the branch-agnostic writes, unless all of them depend on an ordinary write."""
     agnostic = find_agnostic_targets(content.changes, context.schema)
     if not agnostic:
         return {}
@@ -200,10 +208,10 @@ def _skip_mixed_writes(
 
 
 def _add_inseparable(content: PlanContent, agnostic: Set[TargetId]) -> set[TargetId]:
-    """Return the branch-agnostic changes, with those that need one which needs them in turn.
+    """Return the branch-agnostic changes, and the changes that form a dependency cycle with them.
 
-    Neither could ever go first, so they are held and applied together. If the destination requires proposals, that
-    takes an approver.
+    No change in a cycle can go first, so they are held and applied together. If the destination requires proposals,
+    this needs an approver.
     """
     import networkx as nx  # It is slow to import, and few plans have branch-agnostic writes.
 

@@ -1,7 +1,8 @@
-"""Take rejected values out of the updates that also change other fields, so that those keep flowing (ADR 0035).
+"""Remove rejected values from an update, so that the object's other fields continue to sync (ADR 0035).
 
-Suppose that a person has rejected a new serial for device sw1, and the source now changes its description too. Triage
-can only skip the whole change to an object. This stage of the pipeline therefore removes the serial beforehand.
+Suppose that a person has rejected a new serial for device sw1, and that the source now changes the description of sw1
+too. The planner's final stage, triage, can only skip an update as a whole, which would also skip the description. This
+module therefore removes the serial from the update before triage runs.
 """
 
 from __future__ import annotations
@@ -19,14 +20,14 @@ from producers.planner.writes.unique import list_constraints
 
 
 def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Resolution:
-    """Return the objects without the rejected values that their other changes can do without.
+    """Return the objects without their rejected values, where the other changes can be written on their own.
 
-    The source goes on claiming what it claimed for those fields. An update is left as it is, for ``division`` to leave
-    out, if it has only rejected values or one that other objects may depend on, such as a new name.
+    The source keeps its earlier claims on those fields. An update is not modified if it has only rejected values, or if
+    other objects may depend on a rejected value, such as a new name. ``division`` then skips the whole update.
     """
     rejections: dict[str, list[HeldChange]] = defaultdict(list)
     for change in context.ledger.decisions.list_forbidden_changes():
-        if change.keeps_edit or change.follows_kept_edit:  # ``drift`` has taken out all that these keep.
+        if change.keeps_edit or change.follows_kept_edit:  # ``drift`` has already removed the kept fields.
             continue
         if change.operation.action == "update" and change.target in resolution.written:
             rejections[change.target].append(change)
@@ -47,8 +48,8 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
 def keep_claims_of_kept_edits(context: PlanningContext, resolution: Resolution) -> Resolution:
     """Let the source go on claiming its earlier value of each field in which a person has kept an edit.
 
-    A claim on a newer value would make that the baseline, although it was never written. Names and lists are claimed
-    as under ``on_drift: keep``, because the rest of them goes on changing.
+    Claiming a newer value would make it the baseline, although it was never written. Names and lists are claimed as
+    under ``on_drift: keep``, because their other parts can still change.
     """
     claimed: dict[str, DesiredObject] = {}
     for held in context.ledger.decisions.rejected:
@@ -102,7 +103,7 @@ def _may_be_needed(context: PlanningContext, item: DesiredObject, name: str) -> 
         return True
     peer_kinds = context.schema.concrete_kinds(item.kind.relationships[name].peer)
     reverse_ends = [context.mapping.get_reverse(kind, name, peer_kind) for peer_kind in peer_kinds]
-    # Another object may be waiting for the old peer's only place.
+    # The old peer can have only one such link, and another object may be waiting to take it.
     return any(end is not None and end.cardinality == "one" for end in reverse_ends)
 
 

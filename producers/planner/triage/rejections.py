@@ -1,12 +1,13 @@
-"""Skip the changes that a person has rejected, and tell kept objects from differences that need attention.
+"""Skip the changes that a person has rejected, and decide whether the remaining differences need attention.
 
-Suppose that the source drops switch sw1, and that a person rejects its delete.
+Suppose that switch sw1 disappears from the source, and that a person rejects its delete.
 
-* If the delete only waited for consent, sw1 is *kept*. It is left alone, and so is the rack whose delete would need
-  that of sw1. The question is settled, and the sync can be ``in_sync``.
-* If a guard doubted the request, as in a mass delete, the source is probably wrong. The delete stays *rejected*.
-* If a new switch needs the serial number of sw1, Infrahub lacks something that the source has. That create is rejected
-  even though sw1 is kept.
+* If the delete only needed a routine approval, sw1 is reported as *kept*. If its rack cannot be deleted without
+  deleting sw1, the rack is kept too. Kept objects need no further attention, so the sync's status can be ``in_sync``.
+* If the delete needed approval because it looked suspicious, as in a mass delete, the source is probably wrong. The
+  delete continues to be reported as *rejected*.
+* If a new switch needs the unique serial number of sw1, the new switch cannot be created. Infrahub then lacks an object
+  that the source has. The create is therefore reported as rejected, even though sw1 is reported as kept.
 """
 
 from __future__ import annotations
@@ -25,12 +26,12 @@ from producers.planner.triage.wanted import WantedPlan
 
 
 class Rejections(NamedTuple):
-    """What the rejections in force take out of a plan.
+    """The changes that active rejections remove from a plan.
 
     Attributes:
         rejected: Why each rejected change is skipped, by target.
         kept: The same for the deletes of kept objects, and for the deletes and claims that only follow from them.
-        rejected_by_run: For each rejected run, how many changes it keeps out, apart from ``kept``. That can be 0.
+        rejected_by_run: The number of changes that each rejected run prevents, not counting ``kept``. This can be 0.
         kept_by_run: The number of objects that each run keeps, cascades included, if it keeps any.
     """
 
@@ -49,11 +50,11 @@ class Rejections(NamedTuple):
 
 
 def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
-    """Return the wanted changes that were rejected or need a rejected one, divided into kept and rejected ones."""
+    """Return the wanted changes that were rejected or depend on a rejected change, classified as kept or rejected."""
     changes = wanted.content.changes
     rejected_by_run = _count_rejected_values(wanted, earlier)
     reasons = {}
-    keeping_runs: dict[TargetId, str] = {}  # For each change, the run that has kept its object or one in its way.
+    keeping_runs: dict[TargetId, str] = {}  # For each change, the run that kept its object or a blocking object.
     rejected: set[TargetId] = set()
     for item, repeat in iter_rejected_repeats(wanted, earlier):
         reasons[repeat.target] = f"{repeat.action or 'release'} {item.approval.describe_rejection()}"
@@ -65,7 +66,7 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
     if not reasons:
         return Rejections({}, {}, rejected_by_run, {})
 
-    # Whatever needs a kept delete stays too. For a create or an update, that leaves Infrahub behind its source.
+    # The dependents of a kept delete are skipped too. A skipped create or update leaves Infrahub out of date.
     for dependent, prerequisite in find_dependents(changes, keeping_runs).items():
         keeping_runs[dependent] = keeping_runs[prerequisite]
     for change in changes:
@@ -77,7 +78,7 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
 
     keeping_runs = {target: run_id for target, run_id in keeping_runs.items() if target not in rejected}
     kept_nodes = _find_kept_nodes(wanted.content, keeping_runs)
-    # A cable that stays in a kept port may have no room for its new end.
+    # A cable that stays connected to a kept port may be unable to take its new end.
     for skipped in wanted.computed.matches.skipped_unlinks:
         if skipped.delays_new_peers and skipped.unlink.peer.id in kept_nodes:
             rejected_by_run[kept_nodes[skipped.unlink.peer.id]] += 1

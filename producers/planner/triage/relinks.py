@@ -1,12 +1,16 @@
-"""Put back the links that were removed for a replacement which has failed.
+"""Restore the links that were removed during a failed attempt to replace an object.
 
-Suppose that campus ams becomes a room of the same name. The plan unlinks its hosts, deletes the campus, creates the
-room and links the hosts to that. If Infrahub denies the delete, the hosts are left without a place. While plans skip
-the delete, they therefore link the hosts to the campus again, which their source still claims.
+Suppose that the source changes location ams from a campus to a room. The plan unlinks the hosts from the campus,
+deletes the campus, creates the room, and links the hosts to the room. If Infrahub denies the delete, the hosts are left
+without a location. A later plan that skips the failed delete therefore links the hosts to the campus again. The old
+links are known from the ledger's ownership records.
 
-The same is done before the delete is held again, as after a failure under ``approve`` or ``apply``. A decision can take
-days, and the hosts would be without a place for all that time. If the links would be held as well, as after a restore
-of Infrahub, that gains nothing, and the one decision is about the replacement.
+The links are also restored before the failed delete is submitted for approval again. This can happen after the
+``approve`` or ``apply`` command has failed. An approval can take days, and the hosts would otherwise have no location
+during that time.
+
+Sometimes the restored links would need approval too, for example after Infrahub was restored from a backup. Restoring
+the links first would then save no time, so only the replacement is submitted for approval.
 """
 
 from __future__ import annotations
@@ -27,7 +31,7 @@ from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.operations import build_operation
 
 _REASON = "restores the links that were removed for a replacement which has failed"
-_POSTPONED = "it waits for the next plan, because this one restores the links of a replacement which has failed"
+_POSTPONED = "it waits for the next plan, because this plan first restores links that a failed replacement removed"
 
 
 def restore_links(
@@ -46,10 +50,10 @@ def restore_links_before_holding(
     held: Set[TargetId],
     find_held: Callable[[PlanContent], Container[TargetId]],
 ) -> PlanContent | None:
-    """Return ``content`` with the links to the nodes of its held deletes in place of those, or None if it can add none.
+    """Return ``content`` with its held deletes replaced by restored links, or None if no link can be restored.
 
-    ``held`` has the targets with a hold in ``content``, and ``find_held`` returns those of another plan. The next plan
-    holds the deletes, with the steps that remove the links once more.
+    ``held`` has the targets with a hold in ``content``. ``find_held`` returns the held targets of any other plan. The
+    next plan holds the deletes, together with the steps that remove the links again.
     """
     if not content.deletes:
         return None

@@ -1,8 +1,11 @@
-"""What the repair of a restored or replaced server leaves unwritten (ADR 0047).
+"""Prevent old values on a restored or replaced Infrahub server from being mistaken for manual edits (ADR 0047).
 
-Suppose that a restore has brought back the old serial of sw1, and that the row of sw1 is invalid during the repair.
-Once the row is corrected, that serial would look like a manual edit, and ``on_drift: keep`` would keep it for good. The
-repair therefore records it as the baseline, so that a later pass replaces it by an ordinary update.
+After a restore, a *repair* plan brings Infrahub back in line with the source. The repair may have to skip some values.
+
+Suppose that the restore has brought back the old serial of sw1, and that the repair skips sw1 because its row is
+invalid. Once the row is corrected, the old serial would look like a manual edit, and ``on_drift: keep`` would keep it
+permanently. The repair therefore records the old serial as the *baseline*, which is the value that apply-ledger expects
+to find in Infrahub. A later sync can then replace the serial with an ordinary update.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from producers.planner.triage.wanted import WantedPlan
 
 
 def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanContent:
-    """Return ``queue.ready`` with new baselines for the source's fields that it leaves different, if it is a repair."""
+    """Return ``queue.ready``. For a repair, add baselines for the source's fields that differ but are not written."""
     context, content = wanted.context, queue.ready
     ledger = context.ledger
     if ledger.destination_change is None or not context.is_sync or _is_repair_pending(context, queue):
@@ -55,7 +58,7 @@ def _is_repair_pending(context: PlanningContext, queue: QueueReport) -> bool:
 
 
 def _find_own_fields(context: PlanningContext, node: NodeRecord, mapped: Mapping[str, Sequence[str]]) -> set[str]:
-    """Return the fields of a node that this source sets, and that no other one owns."""
+    """Return the fields of a node that this source sets, and that no other source owns."""
     claim, state = context.claims.get_own_claim(node.id), context.claims.get(node.id)
     if claim is None or state is None:
         return set()

@@ -1,14 +1,16 @@
-"""Noticing that Infrahub was restored from a backup, from what a plan reads anyway (ADR 0047).
+"""Detect that Infrahub was restored from a backup, using data that the planner reads anyway (ADR 0047).
 
-Suppose that Monday's backup is restored on Wednesday. Tuesday's sync had deleted sw1 and changed the serial of sw2. The
-old serial looks like a manual edit, but no person can cause any of these:
+Suppose that Tuesday's sync deleted sw1 and changed the serial of sw2. On Wednesday, Monday's backup is restored. The
+old serial alone could be a manual edit. However, a manual edit cannot cause any of these signs:
 
-* sw1 is back with its id.
-* The update time of sw2 is Monday's, although an earlier read saw Tuesday's.
-* If nothing has read sw2 since that sync: it has its old serial, and also the update time from before the write.
+* Device sw1 exists again, with its original id.
+* The update time of sw2 has moved backwards, from Tuesday to Monday.
+* Device sw2 has both its old serial and its old update time, as if Tuesday's write had never happened. This sign is
+  needed if the planner has not read sw2 since that write.
 
-The writer records the restore when it admits the plan. Until then it is kept with the update times, because the read
-that has noticed it also replaces its evidence.
+The writer records the restore in the ledger when it accepts the plan. Until then, the restore is noted in the file
+where the planner saves the update times. Each read overwrites the saved times, so the next read could not detect the
+restore again without this note.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ class _LastRead(BaseModel):
 async def check_for_restore(
     request: PlanRequest, sync_directory: Path, nodes: Mapping[str, NodeRecord], times: UpdateTimes
 ) -> LedgerState:
-    """Return the request's ledger state, with any restore that a read shows and the ownership of returned nodes."""
+    """Return the request's ledger state, updated with any detected restore and the ownership of reappeared nodes."""
     state = request.ledger
     server, past = state.server, state.past_writes
     if server is None or past is None:
@@ -99,7 +101,7 @@ async def check_for_restore(
 
 
 def record_update_times(sync_directory: Path, binding: DestinationBinding, position: int, times: UpdateTimes) -> None:
-    """Keep the newer times that a pass has read without planning. ``position`` is that of the log before the read."""
+    """Save the newer times that a pass has read without planning. ``position`` is the log position before the read."""
     path = sync_directory / UPDATE_TIMES_FILE
     last = _load(path)
     if last is not None and last.destination == binding:
@@ -111,7 +113,8 @@ async def _find_evidence(
 ) -> str | None:
     earlier = last.times if last else {}
     returned = set(past.deleted_directly & nodes.keys())
-    # A merge keeps a node if a person resolves a conflict that way. So its delete counts only once it was seen.
+    # A person can keep a node while resolving a merge conflict. So a merged delete counts only after a read has
+    # confirmed that the node was gone.
     for node_id in past.deleted & nodes.keys():
         kind = nodes[node_id].kind
         if kind in earlier and node_id not in earlier[kind]:
@@ -130,7 +133,7 @@ async def _find_evidence(
             time = times.get(node.kind, {}).get(node_id)
             has_old_time = time is not None and time == earlier.get(node.kind, {}).get(node_id)
             are_undone.append(has_old_time and same_bytes(node.values[field], old_value))
-    # If only some are, Infrahub has taken their new values for the same as the old ones.
+    # If only some updates seem undone, Infrahub has treated their new values as equal to the old values.
     return "the last updates have left no trace" if are_undone and all(are_undone) else None
 
 
@@ -147,7 +150,7 @@ def _count_older(earlier: UpdateTimes, current: UpdateTimes) -> int:
 def _precedes(time: str, other: str) -> bool:
     try:
         return datetime.fromisoformat(time) < datetime.fromisoformat(other)
-    except (TypeError, ValueError):  # The server has sent something else than a time with a zone.
+    except (TypeError, ValueError):  # The server has sent a value that is not a time with a time zone.
         return False
 
 

@@ -1,7 +1,14 @@
-"""Writes that have failed or did not stay. A plan skips them as problems, or else tries them last.
+"""Decide when to retry writes that have failed, or whose values did not persist in Infrahub.
 
-A run stops at its first failure, so this is what keeps one bad write from blocking all later ones. A write that is
-skipped still records the new id of its row, so that the next pass matches the row correctly.
+A run stops at its first failure, so one bad write could block all later writes in every run. To prevent this, the plan
+skips a failed write and reports a problem until the retry policy allows another attempt. The write is then placed at
+the end of the plan.
+
+A value that does not persist is always reported as a problem. Its write is skipped between retries too, unless the
+write also changes other values.
+
+The row of a skipped write may have a new id in the source. The plan still records that id, so that the next sync
+matches the row to the right object.
 """
 
 from __future__ import annotations
@@ -30,16 +37,16 @@ from producers.planner.report.root_causes import Occurrence
 from producers.planner.request import PlanRequest
 
 _MAX_ORDERED = 10
-"""The number of failures whose retries get tiers of their own, at the cost of a copy of the plan for each."""
+"""The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
 _RETRY_ADVICE = (
-    "Later passes try again with a growing delay, or at once if you trigger the sync or run it without --yes"
+    "Later passes retry the write at increasing intervals. To retry now, trigger the sync or run it without --yes"
 )
 
 
 @dataclass(frozen=True, slots=True)
 class Retry:
-    """A change that was tried before. ``is_whole_change`` is False if the change also writes values that were not."""
+    """A change that was tried before. ``is_whole_change`` is False if the change also writes untried values."""
 
     target: TargetId
     problem: Occurrence
@@ -52,7 +59,7 @@ class RetryVerdicts:
     """What becomes of the changes that were tried before.
 
     Attributes:
-        reported: The problems to report: the failed writes that are skipped, and every value that does not stay.
+        reported: The problems to report: the failed writes that are skipped, and every value that does not persist.
         skipped: The problem of each change that is not tried now, by target.
         due: The failed writes that are tried again. Pass them to :func:`order_retries_last`.
     """
@@ -62,13 +69,13 @@ class RetryVerdicts:
     due: Sequence[Retry]
 
     def list_problems(self, skipped: Set[TargetId]) -> list[Occurrence]:
-        """Return ``reported``, and the failures whose retry is due but ``skipped``, as behind an open proposal."""
+        """Return ``reported``, plus the failures whose retry is due but ``skipped``, such as for an open proposal."""
         postponed = [retry for retry in self.due if retry.target in skipped and not retry.attempts.is_retry_requested]
         return [*self.reported, *(retry.problem for retry in postponed)]
 
 
 def find_retries(content: PlanContent, request: PlanRequest) -> RetryVerdicts:
-    """Find the changes of a plan that have failed or did not stay, and apply the request's retry policy to them."""
+    """Find the changes that have failed or did not persist, and apply the request's retry policy to them."""
     now, policy = request.clock(), request.retry_policy
     due, reported = [], []
     skipped: dict[TargetId, Occurrence] = {}
@@ -80,7 +87,7 @@ def find_retries(content: PlanContent, request: PlanRequest) -> RetryVerdicts:
             due.append(retry)
     for retry in _match_unstable_writes(content, request.ledger.unstable_writes):
         reported.append(retry.problem)
-        # A value that does not stay must not keep the object's other values out.
+        # A value that does not persist must not block the object's other values.
         if retry.is_whole_change and policy.skips(retry.attempts, now):
             skipped.setdefault(retry.target, retry.problem)
     return RetryVerdicts(reported, skipped, due)
@@ -125,7 +132,7 @@ def _match_unstable_writes(content: PlanContent, writes: Sequence[UnstableWrite]
 
 
 def _get_written_values(line: CoverageLine) -> dict[str | None, Any]:
-    """Return what a line writes as ``UnstableWrite`` records it: by field, and a create without field or value."""
+    """Return the values that a line writes, by field. As in ``UnstableWrite``, a create has no field or value."""
     if line.action == "update":
         return {field: difference.desired for field, difference in line.differences.items()}
     # A document may well create an object without a key every time.
@@ -149,16 +156,16 @@ def _describe_repeats(line: CoverageLine, write: UnstableWrite) -> Occurrence:
     subject = name if write.field is None else f"The {write.field} of {name}"
     finding = Finding(
         code=PlanningError.code,
-        message=f"{subject} does not stay, although {write.attempts.count:,} passes have written it.",
+        message=f"{subject} does not persist in Infrahub, although {write.attempts.count:,} passes have written it.",
         next_action="stop whatever undoes the write, or map the value in the form that Infrahub stores; "
-        f"`apply-ledger drift` shows what it has now. {_RETRY_ADVICE}",
+        f"`apply-ledger drift` shows what Infrahub has now. {_RETRY_ADVICE}",
     )
     return Occurrence(build_repeat_key(line.kind, write.field), name, finding)
 
 
 def order_retries_last(content: PlanContent, retries: Sequence[Retry]) -> PlanContent:
-    """Move retries to the end of the plan, the longest untried first, so that each gets its turn."""
-    planned = content.targets  # A retry may be missing, because it needs a change that is skipped.
+    """Move retries to the end of the plan, least recently tried first, so that each gets its turn."""
+    planned = content.targets  # A retry may be missing, because it depends on a skipped change.
     # By the log position of the last attempt. Several share one if a denied write stands for their whole kind.
     targets_by_attempt: dict[int, list[TargetId]] = defaultdict(list)
     for retry in retries:
@@ -201,8 +208,8 @@ def keep_new_row_ids(
 ) -> PlanContent:
     """Return ``content`` with a claim on the new row ids of each change that is in ``attempted`` but was skipped.
 
-    Which row describes a node does not depend on a write. The old id would lead another row to the node. The ids of
-    ``held`` changes are not recorded, because they may be the very thing that is in doubt.
+    A row describes its node even if the write is skipped, and the old id could match another row to that node. The ids
+    of ``held`` changes are not recorded, because the ids may be the reason for the hold.
     """
     planned_or_held = content.targets | held
     skipped = [change for change in attempted.changes if change.target not in planned_or_held]

@@ -1,10 +1,11 @@
-"""``--only``: narrow a full plan to some kinds and named objects.
+"""Implement ``--only``, which limits a plan to certain kinds and named objects.
 
-The pipeline plans every object and the guards judge all of it. Only then does a :class:`Selection` narrow the plan to
-the selected changes and those that they need: ``--only "sw1 / eth0"`` also creates device sw1 if that is new.
+The planner first plans every object, and runs its safety checks on the full plan. A :class:`Selection` then reduces the
+plan to the selected changes and their dependencies. For example, ``--only "sw1 / eth0"`` also creates device sw1 if the
+device is new.
 
-A partial pass does not reach beyond that. It deletes and releases nothing that is not selected, even if a selected
-change needs it, and it leaves the earlier requests for other objects as they are.
+The reduced plan never deletes an unselected object or releases ownership of it, even if a selected change depends on
+that. Earlier approval requests for other objects are left unchanged.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ class Selection:
     """The kinds and objects that ``PlanOptions.only`` names.
 
     Attributes:
-        named: The objects of each term that is not a kind. There are none if it is in neither side.
+        named: The objects of each term that is not a kind. The list is empty if neither side has a matching object.
 
     Raises:
         UsageError: A term fits several unrelated objects.
@@ -58,7 +59,7 @@ class Selection:
     # The new plan
 
     def narrow_problems(self, computed: ComputedPlan) -> ComputedPlan:
-        """Return a plan that reports only what keeps selected objects back. Only their own errors can refuse it."""
+        """Return a plan with only the problems that affect selected objects. Only their own errors refuse the plan."""
         matches = computed.matches
         records = {record for record in matches.unidentified if record.kind in self._kinds}
         records.update(row.record for row in matches.rows if row.kind in self._kinds)
@@ -72,7 +73,7 @@ class Selection:
         )
 
     def narrow_changes(self, full: PlanContent) -> PlanContent:
-        """Return the selected changes with those that they need, and the lines of the other selected objects."""
+        """Return the selected changes and their dependencies, with the lines of the other selected objects."""
         selected = {change.target for change in full.changes if self.selects(change)}
         releases = [change for change in full.changes if change.starts_grace_period]
         selected.update(find_dependents(releases, selected))  # They stand for the cascade of a selected delete.
@@ -87,7 +88,7 @@ class Selection:
         return content.select(changes, [line for line in content.other_lines if self._selects_line(line)])
 
     def _find_skipped(self, content: PlanContent, selected: Set[TargetId]) -> dict[TargetId, str]:
-        """Return why some changes cannot be part of this pass, even if a selected change needs them, by target."""
+        """Return why some changes are left out of this pass, even if a selected change depends on them, by target."""
         removals = self._describe_unselected_removals(content, selected)
         waiting = {target: self.left_waiting[target] for target in content.targets.intersection(self.left_waiting)}
         obstacles = removals | {target: f"a change that waits in run {run_id}" for target, run_id in waiting.items()}
@@ -100,7 +101,7 @@ class Selection:
         return reasons
 
     def _describe_unselected_removals(self, content: PlanContent, selected: Set[TargetId]) -> dict[TargetId, str]:
-        """Describe each release and each delete that is not selected, by target. A selected delete has its cascade."""
+        """Describe each unselected release and delete, by target. Selecting a delete also selects its cascade."""
         deletes = content.deletes
         cascaded = collect_removed([delete for delete in deletes if delete.target in selected])
         descriptions = {}
@@ -134,9 +135,10 @@ class Selection:
 
     @cached_property
     def _runs_to_keep(self) -> Set[str]:
-        """The waiting runs that this pass leaves alone, because an unselected change in them needs another.
+        """The waiting runs that this pass leaves alone, because they have an unselected change with dependencies.
 
-        To withdraw a change also withdraws those that need it, and this pass would not ask for an unselected one again.
+        Withdrawing a change also withdraws its dependents, and this pass would not request an unselected dependent
+        again.
         """
         dependents = [item for item in self._context.ledger.decisions.waiting if item.change.needs]
         return {item.approval.run_id for item in dependents if not self.selects(item.change)}
@@ -150,7 +152,8 @@ class Selection:
     def select_earlier_changes(self, narrowed: PlanContent) -> EarlierChanges:
         """Return the earlier changes that a pass with the ``narrowed`` plan may withdraw.
 
-        These are the waiting writes that it selects or has, and the claims that it selects. It ends no rejection.
+        These are the waiting writes that are selected or are in the plan, and the selected claims. Such a pass never
+        ends a rejection.
         """
         decisions, targets = self._context.ledger.decisions, narrowed.targets
         writes = [item for item in decisions.waiting if item.approval.run_id not in self._runs_to_keep]

@@ -1,7 +1,10 @@
-"""Tell the user what a pass does about each object that ``--only`` names, and why.
+"""Tell the user what happens to each object that is named with ``--only``, and why.
 
-This takes the plans of a pass and gives a ``SelectedObject`` for each, such as "update: its row differs in serial" for
-device sw1. Most results are read from the object's line in a plan. The others explain why it has no line.
+This module takes the plans of a sync, and returns a ``SelectedObject`` for each named object. For example, the result
+for device sw1 might be "update: its row differs in serial".
+
+Most results come from the object's line in the plan's report. If the object is not in the report, the result explains
+why.
 """
 
 from __future__ import annotations

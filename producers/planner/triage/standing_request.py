@@ -1,25 +1,30 @@
-"""The standing request: the oldest one of which the source still asks for every change. No pass replaces it (ADR 0032).
+"""Keep an approval request unchanged while a person reviews it, even if the source keeps changing (ADR 0032).
 
-Suppose that a request waits with the new site ams and 60 updates, one of them to the serial of sw1. While a person
-reviews it, the source goes on changing. The next plan then has three groups of changes:
+The *standing request* is the source's oldest approval request that is still valid. Later syncs do not replace it.
 
-* The *requested* ones, which are ams and the updates as they were. They stay in the request.
-* The *postponed* ones, such as a new device in ams, or a new description of sw1. They need the request or concern its
-  objects, so they are skipped until it is decided.
-* All others. Approval rules judge them as a plan of their own, and those that are held form one further request.
+Suppose that the standing request creates site ams and makes 60 updates, including a new serial for sw1. The source
+changes again during the review. The next plan then has three groups of changes:
 
-Neither request needs the other, so they can be decided in any order. Guards know nothing of this, and judge all groups
-together.
+* The *requested* changes are the creation of ams and the original updates. They stay in the request.
+* The *postponed* changes depend on the request or affect the same objects. Examples are a new device in ams and a new
+  description for sw1. They are skipped until the request is decided.
+* All other changes are checked against the approval rules as a separate plan. Any changes that need approval form a
+  second request.
 
-:func:`find_standing_request` tries the requests from the oldest to the newest, and takes the first that passes three
-checks. One that fails *gives way*.
+The two requests are independent, so they can be decided in either order. Built-in safety checks, such as the check for
+mass deletes, still look at all three groups together.
 
-1. It could be applied as it was reviewed. It could not if somebody has since edited the serial of sw1 in Infrahub.
-2. The new plan still holds its changes. It does not if an option has released them.
-3. It can be applied before the postponed changes. It cannot if it refers to an object that must be created again, or
-   if its rows seem to have been given other ids.
+:func:`find_standing_request` examines the requests from oldest to newest, and returns the first request that passes
+three checks:
 
-No request stands while a replaced or restored Infrahub is being repaired.
+1. The source may still want every change, and the request can be applied exactly as it was reviewed. This check fails
+   if, for example, somebody has since edited the serial of sw1 in Infrahub.
+2. The request's changes still need approval. This check fails if an option such as ``--prune`` has waived the approval.
+3. The request can be applied before the postponed changes. This check fails if the request refers to an object that
+   must first be recreated, or if the source seems to have reassigned the ids of the request's rows.
+
+After Infrahub is replaced or restored from a backup, there is no standing request until the source's data has been
+repaired there.
 """
 
 from __future__ import annotations
@@ -39,7 +44,7 @@ from producers.planner.triage.wanted import WantedPlan
 
 @dataclass(frozen=True, slots=True)
 class StandingRequest:
-    """A request that a pass leaves as it is, with the targets of the pass's changes that wait in it or behind it."""
+    """A request that a pass leaves unchanged, with the targets of the changes that are in it or wait for it."""
 
     run_id: str
     requested: Set[TargetId]
@@ -65,7 +70,7 @@ class StandingRequest:
 
 
 def find_standing_request(wanted: WantedPlan, content: PlanContent) -> StandingRequest | None:
-    """Return the standing request, if any. ``content`` has the holds that its changes would have without one."""
+    """Return the standing request, if any. The holds in ``content`` must be computed without a standing request."""
     ledger = wanted.context.ledger
     if ledger.destination_change is not None:  # Applying a repair ends its hold, so one plan must have all of it.
         return None
@@ -116,7 +121,7 @@ def _is_still_valid(wanted: WantedPlan, item: HeldItem) -> bool:
 
 def _has_same_origin(earlier: Change, later: Change) -> bool:
     """Return whether an update replaces the same values as an earlier one, on an object of the same name."""
-    observed = later.observed  # It has every field of the earlier update, or that one would be outdated.
+    observed = later.observed  # This has every field of the earlier update, which would otherwise be outdated.
     for name, value in earlier.observed.items():
         if not same_bytes(value, observed[name]):
             return False
@@ -164,14 +169,14 @@ def _find_repeats(wanted: WantedPlan, items: Sequence[HeldItem], changes: Mappin
 
 
 def _is_released(repeats: Sequence[_Repeat], held: Set[TargetId]) -> bool:
-    """Return whether the new plan would apply a change for which the request had a hold, or all that it repeats."""
+    """Return whether the new plan would apply, without approval, a formerly held change or all repeated changes."""
     if not repeats:
         return False
     is_any_held = False
     for item, change in repeats:
         if change.target in held:
             is_any_held = True
-        elif item.hold is not None:  # An option has released it.
+        elif item.hold is not None:  # An option has waived the hold.
             return True
     return not is_any_held
 
@@ -195,7 +200,7 @@ def _group_changes(
         if _is_repeated_exactly(wanted, item, change):
             requested.add(change.target)
 
-    # A request also has claims that need no decision. Once it is applied, they would replace those of a later plan.
+    # A request also has claims that need no decision. Applying the request would overwrite a later plan's claims.
     waiting = set(repeated)
     objects_of_request = wanted.context.ledger.decisions.waiting_targets.get(run_id, ())
     for target in held.intersection(objects_of_request):

@@ -1,13 +1,15 @@
-"""What a pass only counts, so that its run takes space in proportion to its changes.
+"""Keep the ledger small by counting long-standing differences instead of storing them again with every sync.
 
-Suppose that a source dropped sw1 last week without pruning it, has an overruled MTU for sw2, and now changes sw3:
+The storage that a run needs is then proportional to the number of its changes. For example:
 
-* The delete of sw1 was recorded with its release. This plan leaves it out.
-* The line of sw2 stays in the plan's files, for reviews. It is marked as ``unstored``, so the ledger only counts it.
-* The update of sw3 is stored.
+* Device sw1 disappeared from the source last week, but was not deleted from Infrahub. The ledger recorded the
+  disappearance at that time, so this plan only counts sw1.
+* The source's MTU for sw2 is not written, because another source has precedence. The report line for sw2 stays in the
+  plan's files, so that reviewers can see it. The line is marked as ``unstored``, so the ledger only counts it.
+* The source has just changed sw3. The ledger stores this update in full.
 
-Other hosts read the ``unstored`` lines from the plan's upload. A separate table of current differences would need its
-own writes, route and permissions.
+Other hosts read the ``unstored`` lines from the uploaded plan. The alternative would be a database table of current
+differences, but that table would need its own writes, API route and permissions.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from producers.planner.triage.division import Triage
 
 
 def count_persistent_differences(context: PlanningContext, triage: Triage) -> Triage:
-    """Return the plans of a pass, reduced to counts for the objects that they neither write, claim nor release."""
+    """Return the plans of a pass, with only counts for the objects that are not written, claimed or released."""
     if not context.options.ignore_unclaimed:  # ``plan`` and ``diff`` record everything.
         return triage
     first, *later = triage.parts  # Only the first has lines that belong to no change.

@@ -1,14 +1,19 @@
-"""A request or a proposal lives only while a fresh plan would deliver its changes in the same way (ADR 0032).
+"""Decide whether an earlier change that awaits approval or a merge is still valid (ADR 0032).
 
-Suppose that the delete of site ams is waiting or proposed. The next pass finds one of three cases:
+An earlier change is valid only while a new plan would make the same change with the same *delivery*. The delivery is
+either a direct write or a Proposed Change.
 
-1. Its plan *repeats* the delete, and would deliver it in the same way. The earlier change stands.
-2. Its plan lacks the delete, because the row is back or a new device blocks it. Or the plan would propose what the
-   request would write directly. The earlier change is *outdated*, whatever the reason.
-3. The pass *could not have asked* for the delete, because it lacks ``--prune`` or has an invalid row that may be that
-   of ams. That proves nothing, so the earlier change stands.
+Suppose that the delete of site ams awaits approval, or is in an open Proposed Change. The next sync finds one of three
+cases:
 
-:meth:`WantedPlan.is_outdated` is that rule. ``earlier_changes`` and ``proposals`` act on it.
+1. The new plan *repeats* the delete, with the same delivery. The earlier change remains valid.
+2. The new plan does not contain the delete, or has a different delivery. For example, the row of ams has returned, or a
+   new device blocks the delete. The earlier change is *outdated*.
+3. This sync could not have planned the delete at all. For example, it runs without ``--prune``, or it has an invalid
+   row that might describe ams. The absence of the delete then proves nothing, so the earlier change remains valid.
+
+:meth:`WantedPlan.is_outdated` implements this rule. The modules ``earlier_changes`` and ``proposals`` act on the
+result.
 """
 
 from __future__ import annotations
@@ -35,7 +40,7 @@ class WantedPlan:
     """The full plan of a pass, before anything is held or skipped by triage.
 
     Attributes:
-        computed: How the plan came about.
+        computed: The results of the earlier stages.
         content: Its changes, with their dependencies.
         losses: What those changes delete, release or clear.
     """
@@ -77,7 +82,7 @@ class WantedPlan:
         return change.claim.claim == earlier.change.claim.claim
 
     def is_outdated(self, earlier: HeldChange) -> bool:
-        """Return whether a waiting or proposed change must be withdrawn. Asking for further fields is no reason."""
+        """Return whether a waiting or proposed change must be withdrawn. Additional fields do not make it outdated."""
         repeat = self.find_repeat(earlier)
         if repeat is None:
             return self._could_plan(earlier)
@@ -90,18 +95,18 @@ class WantedPlan:
         return not earlier.is_contained_in(repeat) or not self._is_delivered_alike(earlier, repeat)
 
     def ends_rejection(self, rejected: HeldChange) -> bool:
-        """Return whether the source has given up a rejected change that this plan lacks.
+        """Return whether the source no longer wants a rejected change that is absent from this plan.
 
-        That takes more than being outdated. The source will ask for a blocked delete or a conflicting value again once
-        the obstacle is gone, and the rejection must then still hold. So must that of a value whose row or column is
-        missing, in case that returns or a revert brings its node back.
+        Being outdated is not enough. The source will ask for a blocked delete or a conflicting value again once the
+        obstacle is gone, and the rejection must then still apply. The rejection of a value whose row or column is
+        missing must also remain, because the data may return or a revert may bring the node back.
         """
         if rejected.change.action == "delete":
             return self._is_gone_or_has_row(rejected.target) or self._is_in_use(rejected.target)
         if any((rejected.target, name) in self.computed.kept_edits for name in rejected.kept_fields):
             return False
         if rejected.change.action == "update" and not self._has_all_cells(rejected):
-            # These two would go on affecting other rows: the one by a distrusted id, the other by its hold.
+            # These rejections would keep affecting other rows: a rename by its distrusted id, and a repair by its hold.
             is_about_other_rows = rejected.is_doubted_rename or rejected.is_repair
             if not is_about_other_rows:
                 return False
@@ -109,7 +114,7 @@ class WantedPlan:
         return self._could_plan(rejected) and fields.isdisjoint(self._conflicting_fields)
 
     def lacks_row(self, create: HeldChange) -> bool:
-        """Return whether the source says nothing about the object of an earlier create, by its key or its row id."""
+        """Return whether the source has no row for the object of an earlier create, by its key or its row id."""
         ref = ObjectRef.build(create.operation.kind, create.operation.identity)
         return ref not in self.computed.matches.refs and not self._has_valid_row(create.change)
 
@@ -117,7 +122,7 @@ class WantedPlan:
         return any((create.kind, *row_id) in self._valid_row_ids for row_id in create.row_ids.items())
 
     def _has_all_cells(self, update: HeldChange) -> bool:
-        """Return whether the source says what each field of an earlier update is, if only with a blank."""
+        """Return whether the source has a value for each field of an earlier update. A blank counts as a value."""
         row = self.computed.matches.get_row(update.target)
         if row is None:
             return False
@@ -130,8 +135,8 @@ class WantedPlan:
         ledger, approval = self.context.ledger, earlier.approval
         is_proposed = ledger.decisions.is_proposed(approval.run_id)
         if is_proposed or approval.is_deferred:
-            # These go ahead of the source's other changes, so they must contain all that they need by now. A request
-            # that still waits comes after the safe plan, which brings the rest.
+            # These runs go ahead of the source's other changes, so they must contain all their current dependencies. A
+            # waiting request is applied after the safe plan, which supplies any missing dependencies.
             return self._list_involved(earlier, repeat) <= self._earlier_writes[approval.run_id].keys()
         has_no_choice = ledger.requires_proposal or bypasses_proposal(approval.request.holds)
         return has_no_choice or approval.request.policy.deliver == ledger.deliver
@@ -139,7 +144,7 @@ class WantedPlan:
     def _list_involved(self, earlier: HeldChange, repeat: Change) -> set[str]:
         """Return the objects that this plan must write or delete to make an earlier change."""
         if repeat.target != earlier.target or repeat.observed.keys() != earlier.change.observed.keys():
-            # The source asks for more by now, and the dependencies may be those of the addition.
+            # The source now asks for more, and the dependencies may belong to the additional changes.
             return set()
         prerequisites = {target for target in repeat.needs if target in self._writes}
         return {*prerequisites, *(member.id for member in omit_derived(repeat.cascade))}
@@ -154,7 +159,7 @@ class WantedPlan:
         return self._could_plan_delete(earlier)
 
     def could_plan_claim(self, earlier: HeldClaim) -> bool:
-        """Return whether nothing keeps this plan from having an earlier claim, if the source still asks for it."""
+        """Return whether this plan could contain an earlier claim, if the source still asked for it."""
         forced = {(earlier.target, name) for name in earlier.change.forced_by_option}
         return earlier.target not in self._skipped_nodes and forced.isdisjoint(self._conflicting_fields)
 
@@ -162,7 +167,7 @@ class WantedPlan:
         create = earlier.change
         if earlier.later_target in self._skipped_creates:
             return False
-        # If its row is valid and has another key by now, to keep the create would give that row a second node.
+        # If the row is valid and now has a different key, keeping the create would give the row a second node.
         return self._has_valid_row(create) or create.kind not in self._unidentified_kinds
 
     def _could_plan_update(self, update: HeldChange) -> bool:
@@ -170,7 +175,7 @@ class WantedPlan:
         fields = {(node_id, name) for name in update.change.observed}
         if node_id in self._skipped_nodes or fields & self._unusable_fields:
             return False
-        return update.forced.isdisjoint(self._conflicting_fields)  # Those take --force-conflicts.
+        return update.forced.isdisjoint(self._conflicting_fields)  # Conflicting fields need --force-conflicts.
 
     def _could_plan_delete(self, delete: HeldChange) -> bool:
         node_id = delete.target
@@ -183,11 +188,11 @@ class WantedPlan:
         return not may_have_row and not lacks_option
 
     def _may_be_cleared(self, blocker: str, delete: HeldChange) -> bool:
-        """Return whether the run of a delete moves an object out of its way, by a change that this pass cannot plan."""
+        """Return whether the run of a delete also removes a blocker, by a change that this pass cannot plan."""
         clearing = self._earlier_writes[delete.approval.run_id].get(blocker)
         if clearing is None:
             return False
-        if clearing.change.action == "delete":  # If that one is outdated, it takes this one along.
+        if clearing.change.action == "delete":  # If the blocker's delete is outdated, both deletes are withdrawn.
             return True
         return blocker in delete.change.needs and not self._could_plan(clearing)
 
@@ -261,7 +266,7 @@ class WantedPlan:
     def _unusable_fields(self) -> Set[End]:
         """The fields that the plan leaves alone, because the source's value is invalid or was rejected.
 
-        Those that wait for a delete count too.
+        Fields that wait for a delete are included too.
         """
         fields: set[End] = {(item.unlink.node.id, item.unlink.field) for item in self.computed.matches.skipped_unlinks}
         for node_id, row in self.computed.matches.rows_by_node.items():
