@@ -1,7 +1,7 @@
 """Query and verify the ledger.
 
-``history`` reports who wrote what and when, and ``verify`` detects tampering. ``checkpoint`` and ``export`` produce
-evidence that can be checked without the database.
+The ``history`` module reports who wrote what and when, and ``verify`` detects tampering. The ``checkpoint`` and
+``export`` modules produce evidence that can be checked without the database.
 """
 
 from collections.abc import Callable

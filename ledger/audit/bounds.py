@@ -1,7 +1,9 @@
-"""Positions in a log that a user gives as a number or a timestamp.
+"""Convert the start or end of a requested period to a position in the event log.
 
-Timestamps are resolved by binary search over the database's recording times. If its clock was ever set back, a
-timestamp can be ambiguous. A position never is.
+A *position* is an event's sequence number. A user can give either a position or a timestamp.
+
+A timestamp is resolved by a binary search over the times at which the database recorded the events. If the database's
+clock was ever set back, a timestamp can be ambiguous. A position is always exact.
 """
 
 from __future__ import annotations

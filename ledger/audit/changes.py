@@ -1,8 +1,11 @@
-"""What was written in a period, by whom, why and with whose approval, as one row for each field (ADR 0054).
+"""List the changes made in a period, with one row for each written field (ADR 0054).
 
-For example, a run changes the serial of ``sw1`` on a branch on Monday, and the branch is merged on Tuesday. The default
-branch then has one change, whose ``written_at`` is Monday and whose ``time`` is Tuesday. A period is a range of
-positions in one log, so that change belongs to Tuesday, and the merge adds nothing to a report of Monday.
+Each row says what was written, by whom, why, and with whose approval.
+
+A write on a branch counts for the default branch from the time of the merge. For example, a run changes the serial
+number of ``sw1`` on a branch on Monday, and the branch is merged on Tuesday. The default branch then has one change,
+whose ``written_at`` is Monday and whose ``time`` is Tuesday. The change appears in Tuesday's report, because a period
+covers consecutive events in one branch's log. Monday's report stays the same after the merge.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ class ChangeFilter:
         start, end: The first and the last position or time.
         actor: The name of a run's committer, approver or releaser, proven or claimed, of a user of its source,
             or of the person who chose a value in a conflict.
-        selector: The object, which includes its components.
+        selector: The object. Changes to its components are included.
         reason: Whole words in the reason of a run, of its approval or of a choice, or in a source's message,
             from ``parse_reason``.
     """
@@ -73,23 +76,35 @@ class ChangeFilter:
         """Return the filter for the object that ``terms`` name, as in ``parse_selector``. ``kind`` helps to find it."""
         selector = parse_selector(terms)
         if self.kind is not None and selector.kind not in (None, self.kind):
-            raise UsageError("The object has another kind than the filter.", next_action="give only one kind")
+            raise UsageError("The object's kind does not match the filter.", next_action="give only one kind")
         return replace(self, selector=replace(selector, kind=selector.kind or self.kind))
 
 
 class FieldChange(Maskable):
     """One field that a run has written, or may have written."""
 
-    time: datetime = Field(description="When the write was recorded or, if it was made on a branch, its merge.")
-    action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
+    time: datetime = Field(
+        description="When the write was recorded. For a write from a merged branch, when the merge was recorded."
+    )
+    action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
     kind: str
-    name: str = Field(description="As the operation named the object. Its latest name if a delete only reached it.")
-    found_name: str | None = Field(description="The name that the writer read in Infrahub, if the plan has another.")
-    field: str | None = Field(description="Null for an unconfirmed create, which has all of its fields in `new`.")
+    name: str = Field(
+        description="The object's name in the operation. If the object was only affected by the delete of another"
+        " object, this is its latest name."
+    )
+    found_name: str | None = Field(
+        description="The object's name as read from Infrahub, if it differs from the name in the plan."
+    )
+    field: str | None = Field(
+        description="The name of the field. Null for a create with an unknown outcome, in which case `new` contains"
+        " all fields."
+    )
     old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool
-    is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
+    is_old_checked: bool = Field(
+        description="Whether `old` was verified. False if `old` is unknown, or was taken from the plan without a check."
+    )
     edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
     choice: Signoff | None = Field(default=None, description="Who resolved a conflict in favour of `new`, and why.")
     source_edits: list[SourceEdit] = Field(
@@ -101,31 +116,40 @@ class FieldChange(Maskable):
     run_id: str
     reason: str
     is_mapping_changed: bool = Field(
-        default=False, description="Whether the source's previous run had another mapping."
+        default=False, description="Whether the mapping had changed since the source's previous run."
     )
     committer: Principal
     approver: Principal | None
-    releaser: Principal | None = Field(description="Who accepted what a guard held. That is not an approval.")
-    approval_reason: str | None = Field(default=None, description="The reason of the approval or the acceptance.")
+    releaser: Principal | None = Field(
+        description="Who accepted the changes after a safety check held them. This does not count as an approval."
+    )
+    approval_reason: str | None = Field(
+        default=None, description="The reason that was given for approving or accepting the changes."
+    )
     merge: RecordedMerge | None
     written_at: datetime
     node_id: str | None
     node_key: str = Field(description="Identifies the object in URLs.")
     url: str
     branch: str
-    position: Position = Field(description="The event of the outcome or, for a write on a branch, of its merge.")
-    branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
-    run_binding_id: int = Field(description="The binding to which the run was committed.")
-    log_binding_id: int = Field(description="The binding whose log has the outcome.")
+    position: Position = Field(
+        description="The number of the event that records the outcome. For a write from a merged branch, the number of"
+        " the merge event."
+    )
+    branch_position: Position = Field(
+        description="For a write from a merged branch, the number of its event in that branch's log. Otherwise 0."
+    )
+    run_binding_id: int = Field(description="The ID of the destination to which the run was committed.")
+    log_binding_id: int = Field(description="The ID of the destination whose log records the outcome.")
 
     @property
     def logged_run(self) -> LoggedRun:
-        """Its run. The id alone is ambiguous, because a plan can be committed to several branches."""
+        """The change's run. The run id alone is ambiguous, because a plan can be committed to several branches."""
         return LoggedRun(self.log_binding_id, self.run_id)
 
     @property
     def key(self) -> ChangeKey:
-        """Its place in the history."""
+        """The change's place in the history."""
         return ChangeKey(self.position, self.branch_position, self.node_key, self.field or "")
 
     def mask(self) -> Self:
@@ -192,7 +216,7 @@ def _require_order(start: Bound | None, end: Bound | None) -> None:
     are_positions_reversed = isinstance(start, int) and isinstance(end, int) and start > end
     are_times_reversed = isinstance(start, datetime) and isinstance(end, datetime) and start > end
     if are_positions_reversed or are_times_reversed:
-        raise UsageError("The period ends before it starts.", next_action="swap its start and its end")
+        raise UsageError("The period ends before it starts.", next_action="swap the start and the end")
 
 
 def _require_known(relation: str, name: str, known: Collection[str]) -> None:
@@ -329,7 +353,7 @@ _FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
 
 
 async def stream_csv(pages: AsyncIterator[list[FieldChange]]) -> AsyncIterator[str]:
-    """Yield pages of changes as CSV, in which a spreadsheet takes no cell for a formula."""
+    """Yield pages of changes as CSV. Cells are escaped, so that a spreadsheet does not run them as formulas."""
     yield _encode_csv([CSV_COLUMNS])
     async for page in pages:
         yield _encode_csv(_list_cells(change) for change in page)

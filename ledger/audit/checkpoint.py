@@ -1,7 +1,11 @@
-"""Checkpoints: signed heads of a binding's log. ``docs/reference/chain.md`` specifies the format.
+"""Sign and publish checkpoints, which reveal whether an event log was rewritten.
 
-The owner of the database can rewrite a log and recompute its hashes. A checkpoint that is kept elsewhere reveals this,
-because its head hash depends on every event up to its position. It says nothing about later events.
+A *checkpoint* is a signed record of the number and hash of a log's latest event. ``docs/reference/chain.md`` specifies
+the format.
+
+The owner of the database could rewrite a log and recompute its hashes. The log would then no longer match a checkpoint
+kept outside the database, because the signed hash depends on every earlier event. A checkpoint does not protect events
+that were added after it.
 """
 
 from __future__ import annotations
@@ -47,8 +51,8 @@ def sign_checkpoint(checkpoint: Checkpoint, keys: KeyFolder) -> Checkpoint:
 def sign_head(row: BindingRow, keys: KeyFolder, read_at: datetime) -> Checkpoint:
     """Return a checkpoint of a binding's head. Raise ``ConfigurationError`` if there is no usable key.
 
-    It is dated ``read_at``, when ``row`` was read. Writers go on while a log is verified or exported, and a later time
-    would claim that they wrote nothing.
+    The checkpoint is dated ``read_at``, when ``row`` was read. Writers continue while a log is verified or exported, so
+    a later date would wrongly state that they wrote nothing in between.
     """
     unsigned = Checkpoint(
         url=row.url,
@@ -130,11 +134,11 @@ async def publish_checkpoint(
     """Sign the head of a binding, record the checkpoint in the log, and save it in a subfolder of ``folder``.
 
     Signing a rewritten log would make the rewrite look genuine. So the log must extend both the last checkpoint in the
-    folder and the last one in the log, if one of ``keys`` signed that.
+    folder and the last checkpoint in the log. The latter counts only if one of ``keys`` signed it.
 
     Raises:
         TamperingError: The log does not extend an earlier checkpoint, or its chain is broken since then.
-        LostEventsError: It lacks the last checkpoint in the folder, or a head that ``witness`` knows.
+        LostEventsError: The log lacks the last checkpoint in the folder, or a head that ``witness`` knows.
         ConflictError: The log is empty.
         ConfigurationError: There is no usable signing key.
     """
@@ -188,7 +192,7 @@ async def _save(checkpoint: Checkpoint, folder: Path, *, is_new: bool) -> Publis
 
 
 async def _read_last_saved(ledger: Ledger, row: BindingRow, folder: Path) -> Checkpoint | None:
-    """Return the highest checkpoint in the folder, apart from those of events whose loss was accepted."""
+    """Return the highest checkpoint in the folder, ignoring checkpoints of events whose loss was accepted."""
     for path in await asyncio.to_thread(list_saved_heads, folder, row.binding):
         checkpoint = await asyncio.to_thread(read_checkpoint, path)
         comparison = await ledger.losses.compare_heads(row.binding, [get_signed_head(checkpoint)])
@@ -215,7 +219,7 @@ async def _require_unbroken_chain(ledger: Ledger, row: BindingRow, start: Checkp
         if breaks:
             raise _build_refusal(row, f"its hash chain is broken at event {event.position:,}")
     if (chain.position, chain.head) != (row.head_position, row.head_hash):
-        raise _build_refusal(row, "its last event is not the binding's head")
+        raise _build_refusal(row, "its last event does not match the recorded end of the log")
 
 
 async def _record_checkpoint(ledger: Ledger, row: BindingRow, keys: KeyFolder, read_at: datetime) -> Checkpoint:

@@ -1,13 +1,15 @@
-"""Which writes follow from the resolution of a conflict, and who resolved it (ADR 0081).
+"""Find the writes that resulted from resolving a conflict, and the person who resolved it (ADR 0081).
 
-For example, a sheet owns the serial of ``sw1``, and NetBox has another one::
+For example, a spreadsheet owns the serial number of ``sw1``, and NetBox has a different serial number. The log then
+records these events::
 
     12  conflict.resolved   Grace chooses NetBox's serial B, for CHG-77.
     15  operation.applied   The scheduler writes B. Its plan marks the serial as chosen.
     31  operation.applied   The scheduler writes C, because NetBox now owns the serial.
 
-Only the write at 15 has Grace's choice. The ownership cannot tell the two apart, because a choice stays in force for
-the later values of its source. So the plan says whether a write was chosen, and the log says by whom.
+Only event 15 is attributed to Grace, because she chose B and not C. The ownership records cannot distinguish the two
+writes, because her decision in favour of NetBox also applies to NetBox's later values. This module therefore reads the
+plan to learn whether a value was chosen, and reads the log to learn who chose it.
 """
 
 from __future__ import annotations
@@ -81,7 +83,7 @@ async def _find_choices_of_run(
 
 
 async def list_chosen_writes(ledger: Ledger, selection: Selection) -> list[ChosenWrite]:
-    """Return the writes that a selection may include for the person or the reason of a choice."""
+    """Return the writes whose conflict resolution may match the selection's person or reason."""
     if selection.actor is None and selection.reason_pattern is None:
         return []
     binding_id = selection.binding.id
@@ -111,13 +113,13 @@ async def read_chosen_values(ledger: Ledger, binding_id: int, node_id: str, at: 
 
 
 async def _list_resolutions(ledger: Ledger, binding_id: int, merged_ids: Set[int]) -> list[Resolution]:
-    """Return those of a binding, of its default branch and of some branches that were merged into it."""
+    """Return the resolutions of a binding, of its default branch and of some branches that were merged into it."""
     heads = await _read_heads(ledger, binding_id, END_OF_LOG)
     return await ledger.changes.list_resolutions({*heads, *merged_ids})
 
 
 async def _read_heads(ledger: Ledger, log_id: int, position: int) -> dict[int, int]:
-    """Return how far each log counts at a position, by binding id. A branch also builds on the default branch."""
+    """Return the last relevant position of each log, by binding id. A branch also builds on the default branch."""
     heads = {log_id: position}
     base = await ledger.ownership.read_base(log_id, position)
     if base is not None and base.binding_id is not None:
@@ -141,7 +143,8 @@ async def _replay_resolutions(
 ) -> dict[tuple[str, str], RecordedChoice]:
     """Return the last choice that took effect for each field of some nodes, by node id and the field's name by then.
 
-    Sources need not be compared, because a choice replaces the previous one. So a transfer does not lose the person.
+    A choice replaces the previous choice, so sources need not be compared. The person who chose is therefore still
+    found after a transfer to another source.
     """
     choices = {}
     for log_id, position, recorded_at, body in resolutions:

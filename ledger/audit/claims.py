@@ -1,13 +1,17 @@
-"""What each source says about a field, in the form in which people read it.
+"""Prepare each source's value of a field for display.
 
-For example, a sheet and a discovery tool both have a serial number for ``sw1``, and the sheet synced first:
+For example, a spreadsheet and a discovery tool have different serial numbers for ``sw1``. The spreadsheet synced first,
+so it owns the field, and the discovery tool has an open conflict::
 
     source     value   status
     sheet      "SN1"   owner
     discovery  "SN2"   open
 
-The ledger's claims name peers by node id, and have the values that lost, which no run has written. Here, peers get
-their names, and the values of fields that are named like secrets are masked, as in the review of a plan.
+The data comes from the ledger's *claims*, which record the values that each source last gave an object. Claims include
+values that lost a conflict and were never written to Infrahub.
+
+For display, the node ids of linked objects are replaced with names. As in a plan review, a value is masked if the
+field's name suggests a secret.
 """
 
 from __future__ import annotations
@@ -46,20 +50,25 @@ REASON_LABELS: Mapping[OwnerReason, str] = {
     "precedence": "owner by precedence",
     "taken": "owner, took it over",
 }
-UNCONFIRMED_ADVICE = "To clear one, remove it in Infrahub, or give its source a row with a blank in that field."
+UNCONFIRMED_ADVICE = (
+    "To clear such a value, remove it in Infrahub, or give its source a row with a blank in that field."
+)
 
 
 class FieldClaim(View):
     """What one source says about a field."""
 
     source: str
-    value: Any = Field(description="It is masked if the field is named like a secret.")
+    value: Any = Field(description="The source's value. It is masked if the field's name suggests a secret.")
     peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
     status: ClaimStatus = Field(
-        description="`merged` is for a list of peers, which has no owner. A `silent` source has stopped stating its"
-        " value. The last four are those of a conflict."
+        description="The status of the source's value. `merged`: the field is a list of linked objects, which has no"
+        " single owner. `silent`: the source no longer supplies the value. `open`, `overruled`, `prevails`"
+        " and `chosen` are the states of a conflict."
     )
-    update_only: bool = Field(description="Whether the source only enriches the object.")
+    update_only: bool = Field(
+        description="Whether the source only adds values to the object, and never creates or deletes it."
+    )
     chooser: Principal | None = Field(default=None, description="Who has resolved a conflict in favour of this source.")
 
 
@@ -67,10 +76,14 @@ class UnconfirmedValue(View):
     """A value, a link or some peers of a list that no source states any more."""
 
     field: str
-    source: str = Field(description="The source that supplied it.")
-    value: Any = Field(description="It is masked if the field is named like a secret.")
+    source: str = Field(description="The source that supplied the value.")
+    value: Any = Field(
+        description="The value that the source last supplied. It is masked if the field's name suggests a secret."
+    )
     peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
-    since: datetime | None = Field(description="Null if a branch inherits the value.")
+    since: datetime | None = Field(
+        description="When the last source stopped supplying the value. Null if a branch inherits the value."
+    )
 
 
 async def describe_unconfirmed(
@@ -124,7 +137,7 @@ def describe_claims(
             status = "silent"
         elif field in claim.peers:
             status = "merged"
-        elif field not in owned.owners:  # Its owner has let go.
+        elif field not in owned.owners:  # The owner has released the field.
             is_overruled = owned.is_overruled_while_unowned(source, field, claim.get(field), precedence)
             status = "overruled" if is_overruled else "prevails"
         elif source in conflicts:

@@ -1,11 +1,12 @@
-"""The components of an object, and when each belonged to it (ADR 0054).
+"""Find an object's components, such as a switch's ports, and the periods in which they belonged to it (ADR 0054).
 
-For example, the module ``m1`` is created in ``sw1``, and the write at position 40 moves it to ``sw2``. It belongs to
-``sw1`` up to position 40 and to ``sw2`` from position 40, so both histories have the move. The ports of ``m1`` go along
-with it. A deleted component remains in the history of its last parent.
+For example, module ``m1`` is created in switch ``sw1``, and event 40 moves it to ``sw2``. The module belongs to ``sw1``
+up to event 40, and to ``sw2`` from event 40. The move therefore appears in the histories of both switches. The ports of
+``m1`` move with the module. A deleted component remains in the history of its last parent.
 
-The log says which links lead to a parent, so this needs no schema and works on an export. Versions up to 0.5.0 did not
-record that. Until a run has done so, the links in an object's identity stand in for them.
+The log records which relationships point from a component to its parent. The search therefore needs no schema, and also
+works on an export of the ledger. Versions up to 0.5.0 did not record these relationships. Until a newer run records
+them, the relationships in an object's key are assumed to point to its parents.
 """
 
 from __future__ import annotations
@@ -25,18 +26,18 @@ from ledger.store.ledger import Ledger
 _MAX_HOLDERS_OF_A_NAME = 2000
 
 _ParentFields = Mapping[str, Collection[str]]
-"""The links that lead to a parent, for each kind of which the log says that."""
+"""The relationships that lead to a parent, for each kind for which the log records them."""
 
 
 @dataclass(frozen=True, slots=True)
 class Component:
-    """A part of an object, and the periods in which it belonged to that."""
+    """A component of an object, and the periods in which it belonged to the object."""
 
     node: Node
     periods: Sequence[Period]
 
     def includes(self, position: int) -> bool:
-        """Return whether it belonged to the object at a position."""
+        """Return whether the component belonged to the object at a position."""
         return any(period.includes(position) for period in self.periods)
 
 

@@ -1,17 +1,24 @@
-"""Finding drift: fields that differ from their baselines, which the planner calls manual edits (ADR 0048).
+"""Find manual edits in Infrahub, for the ``drift`` command (ADR 0048).
 
-For example, a run has set the ``site`` of device ``sw1`` to ``ams``, and a person has since moved it to ``fra``.
-:func:`compare_with_baselines` reports that as ``changed``, in three steps:
+A field's *baseline* is the last value that apply-ledger wrote or confirmed in Infrahub. A field that differs from its
+baseline has been edited manually.
 
-1. Read the baseline of each field from the ledger, and its last write to say where the value came from.
-2. Put each link on both of its ends, because the baseline of a device's ``site`` is also one of the site's ``devices``.
-3. Read the objects from the destination, and compare each of those fields.
+For example, a run set the ``site`` of device ``sw1`` to ``ams``, and a person has since moved the device to ``fra``.
+:func:`compare_with_baselines` reports the field as ``changed``. It works in three steps:
 
-Step 2 replays the links in the order of their writes, because the ends can disagree. If one run gave ``ams`` the
-devices ``sw1`` and ``sw2``, and a later one set the ``site`` of ``sw2`` to ``fra``, then only ``sw1`` is expected in
-``ams``. Plans from other tools have no claims and need a correction there, which is all in ``_UnclaimedWrites``.
+1. Read each field's baseline from the ledger. Also read the field's last write, to report where the value came from.
+2. Record each expected link on both objects. If the ``site`` of ``sw1`` should be ``ams``, then the ``devices`` of
+   ``ams`` should include ``sw1``.
+3. Read the objects from Infrahub, and compare each field with its expected value.
 
-Throughout, ``node`` is an object as the ledger knows it, and ``observed`` is the same object at the destination.
+The baselines on the two sides of a link can disagree, so step 2 replays the links in the order in which they were
+written. Suppose that one run gave ``ams`` the devices ``sw1`` and ``sw2``, and a later run set the ``site`` of ``sw2``
+to ``fra``. Only ``sw1`` is then expected in ``ams``.
+
+Plans from other tools contain no ownership data, so they leave the baselines of links incomplete. ``_UnclaimedWrites``
+corrects these links during step 2.
+
+In this module, ``node`` is the ledger's record of an object, and ``observed`` is the same object as read from Infrahub.
 """
 
 from __future__ import annotations
@@ -56,25 +63,30 @@ _BATCH_SIZE = 2000
 
 
 class DriftView(NodeView):
-    """A field that lacks the last value which the ledger wrote or saw in agreement, or has an unconfirmed one."""
+    """A field that was edited manually in Infrahub, or whose value no source supplies any more."""
 
-    field: str | None = Field(description="Null if the entry is about the whole object.")
-    written: Any = Field(description="That value.")
+    field: str | None = Field(description="The name of the field. Null if the entry is about the whole object.")
+    written: Any = Field(description="The last value that apply-ledger wrote or confirmed in Infrahub.")
     source: str
-    run_id: str | None = Field(description="The last run that wrote the field. Null if none had to.")
+    run_id: str | None = Field(description="The last run that wrote the field. Null if no run needed to write it.")
     position: Position | None
     repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
     status: Literal["changed", "deleted", "unknown_kind", "unconfirmed"] = Field(
-        description="With `unknown_kind`, the object cannot be compared, because the schema no longer has its kind."
-        " With `unconfirmed`, the value is unchanged, but no source states it any more. Such an entry names no run."
+        description="The result of the comparison. `unknown_kind`: the object cannot be compared, because its kind is"
+        " no longer in the schema. `unconfirmed`: the value is unchanged, but no source supplies it any"
+        " more. An `unconfirmed` entry has no `run_id`."
     )
     current: Any = Field(description="The destination's value.")
     edit_author: EditAuthor | None = Field(
-        default=None, description="Who set it. Infrahub does not tell who has removed a link or an object."
+        default=None, description="Who set the current value. Infrahub does not report who removed a link or an object."
     )
-    since: datetime | None = Field(default=None, description="Since when the value is unconfirmed.")
+    since: datetime | None = Field(
+        default=None, description="For an `unconfirmed` entry, when the last source stopped supplying the value."
+    )
     kept_by: str | None = Field(default=None, description="Who has chosen to keep this edit, if anybody has.")
-    kept_in: str | None = Field(default=None, description="The run whose rejection is that choice.")
+    kept_in: str | None = Field(
+        default=None, description="The run that was rejected in order to keep this manual edit."
+    )
 
 
 async def compare_with_baselines(
@@ -149,7 +161,7 @@ class _KnownObject:
         fields: The fields to compare.
         owners: The owning source of each field that has one.
         claimants: The sources that map the object.
-        orphan_of: The last one that did, if none does now.
+        orphan_of: The last source that mapped the object, if no source maps it now.
         unstated_peers: The peers in its baselines to which no source states a link.
     """
 
@@ -402,13 +414,16 @@ class _Links:
         return references + self._peers_without_id[end]
 
     def find_unexpected(self, end: _End, peer_ids: set[str]) -> frozenset[str]:
-        """Return those of some peers that are certainly not expected."""
+        """Return the given peers that are certainly not expected."""
         if self._peers_without_id[end]:
             return frozenset()
         return frozenset(peer_ids - self._peers[end].keys())
 
     def matches(self, end: _End, peer_ids: set[str]) -> bool:
-        """Return whether these are the expected peers. One without an id may have been renamed, so any will do."""
+        """Return whether these are the expected peers.
+
+        An expected peer without an id may have been renamed, so it matches any peer.
+        """
         expected = self._peers[end].keys()
         if not peer_ids.issuperset(expected - self._excused.get(end, set())):
             return False
@@ -445,7 +460,7 @@ def _collect_links(
 async def _excuse_removed_links(
     ledger: Ledger, binding_id: int, objects: Mapping[str, _KnownObject], links: _Links
 ) -> None:
-    """Excuse the links that a run has taken out of a list, although their other ends still have them as baselines.
+    """Allow a link to be missing if a run removed it from a list, even if the other end's baseline still has it.
 
     If a cable moves away from a port whose delete waits, the claim on that port waits too, and still names the cable.
     """

@@ -1,8 +1,11 @@
-"""Where the evidence for a history ends (ADR 0054).
+"""Determine the time up to which a history is known to be complete (ADR 0054).
 
-Say the last event of an export is from 20 December, and its head was signed on the 29th. That proves that nothing was
-recorded in the nine days between, and says nothing about January. Without a trusted signature, the evidence ends on
-the 20th, because anybody can change the date in an export's manifest.
+Suppose that the last event in an exported log is from 20 December, and the log was signed on 29 December. The signature
+proves that nothing was recorded in those nine days, so the history is complete up to 29 December. Nothing is known
+about January.
+
+Without a trusted signature, the evidence ends on 20 December. The export date in the manifest proves nothing, because
+anybody can edit it.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from ledger.store.ledger import Ledger
 
 
 class EvidenceEnd(NamedTuple):
-    """The last known event, the time up to which no other followed it, and a clause that explains that time."""
+    """The last known event, the time up to which no further event was recorded, and an explanation of that time."""
 
     position: int
     time: datetime
@@ -35,7 +38,7 @@ class EvidenceEnd(NamedTuple):
         return f"Nothing is known after {self.time.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC, {self.cause}."
 
     def require_start(self, start: Bound | None) -> None:
-        """Raise ``NotFoundError`` if a period starts after the evidence, because it would look like a quiet one."""
+        """Raise ``NotFoundError`` if a period starts after the evidence ends, as it would seem to have no changes."""
         if start is not None and not self.covers(start):
             raise NotFoundError(
                 f"The period starts after the evidence ends. {self.describe()}",
@@ -63,7 +66,7 @@ def get_export_end(verification: VerifyReport) -> EvidenceEnd:
 
 
 async def find_ledger_end(ledger: Ledger, selection: Selection) -> EvidenceEnd:
-    """Return the end of what a selection has seen of the database: the present, unless it lacks an event by now."""
+    """Return the end of a selection's evidence: the present, or the time of the first event that it has not seen."""
     now = datetime.now(UTC)
     position = selection.until if selection.lag else selection.binding.head_position
     first_missing = await ledger.events.get_recorded_at(selection.binding.id, position + 1)

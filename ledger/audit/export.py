@@ -1,14 +1,16 @@
-"""Export of one binding to a folder, and its verification without the database.
+"""Export the event log of one Infrahub branch to a folder, and verify such an export without the database.
 
-::
+An export contains these files::
 
-    manifest.json      the binding and its head; written last, so an incomplete export has none
+    manifest.json      the URL, the branch, and the number and hash of the last event
     events.ndjson      every event, as ``replay`` prints it
     plans/RUN/         the stored files of each run's plan
-    details/SHA256     the texts of each refusal and error; an export is valid without them
+    details/SHA256     the messages of each refusal and error; an export is valid without them
     branches/NAME/     the events and plans of each merged branch, up to its last merge
-    checkpoint.json    a signature of the head, or else the latest checkpoint, if there is one
-    *.parquet          tables for analysts, which are derived from the files above
+    checkpoint.json    a signature of the whole exported log, or else the latest earlier signature, if any
+    *.parquet          tables for analysts, derived from the files above
+
+The manifest is written last, so an incomplete export has no manifest.
 """
 
 from __future__ import annotations
@@ -326,7 +328,7 @@ def _check_plan_folders(log_folders: Sequence[Path], report: VerifyReport) -> No
 
 
 def _require_plain_files(folder: Path) -> None:
-    """Refuse what would make a reader leave the folder, wait for ever or load more than an export can have."""
+    """Refuse symbolic links, special files that could block a reader, and files that are too large for an export."""
     for path in folder.rglob("*"):
         limit = _MAX_RECORD_BYTES if path.parent == folder else _MAX_PLAN_FILE_BYTES
         is_read_whole = path.name in (MANIFEST_FILE, CHECKPOINT_FILE) or path.parent.parent.name == "plans"
@@ -378,7 +380,7 @@ def _read_events(folder: Path) -> Iterator[StoredEvent]:
                 yield _decode_event_line(line)
     except (OSError, ValueError, LookupError, TypeError, AttributeError, OverflowError, RecursionError) as exc:
         raise TamperingError(
-            f"Its line in {EVENTS_FILE} is missing or malformed.", next_action="export the ledger again"
+            f"The event's line in {EVENTS_FILE} is missing or malformed.", next_action="export the ledger again"
         ) from exc
 
 

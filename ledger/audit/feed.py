@@ -1,17 +1,22 @@
-"""The messages of the change feed: what the history knows about each operation, and a summary of each run (ADR 0014).
+"""Build the messages of the change feed, which describe each operation and summarise each run (ADR 0014).
 
-For example, the response to an update of ``sw1`` is lost, and the writer's check then sees its effect::
+A message's *subject* identifies its operation or run. A message with a higher *revision* replaces earlier messages
+about the same subject.
+
+For example, Infrahub's response to an update of ``sw1`` is lost. The writer later checks Infrahub, and finds that the
+update was applied. The events on the left produce the messages on the right::
 
     7  operation.unknown   the operation: unknown, revision 7
     8  run.interrupted     the run: 1 unknown, revision 8
     9  write.observed      the operation: applied, revision 9
                            the run: 1 applied, revision 9
 
-The values come from the tables, which keep only the checked outcome. If event 9 is there by the time that event 7 is
-read, both give the messages of revision 9, with the same ids.
+Messages are built from the ledger's history tables, which keep only the corrected outcome. If event 9 already exists
+when the feed reads event 7, both events produce revision 9, with the same message ids.
 
-A branch has messages of its own. Its merge repeats those of the operations that wrote, or may have, for the default
-branch. They keep their subject, so a reader that keeps one message for each subject counts no operation twice.
+Each branch has its own messages. When a branch is merged, its applied operations are published again for the default
+branch. So are its operations with an unknown outcome. The repeated messages keep their subjects, so a consumer that
+stores one message per subject counts each operation only once.
 """
 
 from __future__ import annotations
@@ -53,11 +58,14 @@ _MAX_REASON_LENGTH = 2000
 
 _PEER_SCHEMA = {
     "title": "Peer",
-    "description": "The peer of a single link, under the name that it had when the write was planned.",
+    "description": "A single linked object, under the name that it had when the write was planned.",
     "type": "object",
     "properties": {
         "peer_kind": {"type": "string"},
-        "identity": {"type": "object", "description": "The fields of its key, which can be peers too, or only `id`."},
+        "identity": {
+            "type": "object",
+            "description": "The key fields of the linked object, or only its `id`. A key field can itself be a link.",
+        },
     },
     "required": ["identity", "peer_kind"],
     "additionalProperties": False,
@@ -76,25 +84,30 @@ class ObjectChange(View):
 
     kind: str
     name: str = Field(examples=["Juniper / MX80"])
-    node_id: str | None = Field(description="Null for a create that is not applied, unless the ledger knows the node.")
-    action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
+    node_id: str | None = Field(
+        description="The object's ID in Infrahub. Null if a create was not applied and the ledger does not already"
+        " know the object."
+    )
+    action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
     before: dict[str, _FieldValue] | None = Field(
         default=None, description="The known old values of the written fields. Null for a create."
     )
     after: dict[str, _FieldValue] | None = Field(
-        default=None, description="The written fields. The object may have others. Null for a delete."
+        default=None,
+        description="The new values of the written fields. Other fields are not included. Null for a delete.",
     )
     unchecked_fields: list[str] = Field(
-        default=[], description="The fields whose value in `before` is only the committer's statement."
+        default=[], description="The fields whose value in `before` was taken from the plan without a check."
     )
     peer_ids: dict[str, list[str | None]] = Field(
         default={},
-        description="For each relationship in `after`, the node ID of each peer in the same order. It is a list"
-        " for a single link too, and has null for a peer that the ledger does not know.",
+        description="The node IDs of the linked objects for each relationship in `after`, in the same order. Even a"
+        " single link has a list. An ID is null if the ledger does not know the object.",
     )
     reverse_fields: dict[str, dict[str, str]] = Field(
         default={},
-        description="For each relationship in `after`, the field at its other end, by the kind of the peer.",
+        description="For each relationship in `after`, the name of the reverse relationship on each kind of linked"
+        " object.",
     )
     source_edits: list[SourceEdit] = Field(
         default=[], description="Who changed the row in the source, according to the source."
@@ -105,8 +118,14 @@ class FeedMessage(View):
     """The fields that all messages of the change feed have."""
 
     id: uuid.UUID = Field(description="A message that is delivered again has the same id.")
-    subject: str = Field(description="With `url`, it identifies the operation or the run. A merge does not change it.")
-    revision: Position = Field(description="A message replaces those of its subject, unless they have a higher one.")
+    subject: str = Field(
+        description="Identifies the operation or the run, together with `url`. The subject stays the same after a"
+        " merge."
+    )
+    revision: Position = Field(
+        description="The version of the message. A message replaces other messages with the same subject, unless they"
+        " have a higher revision."
+    )
     time: datetime = Field(description="When the outcome, the merge or the end of the run was recorded.")
     url: str
     branch: str
@@ -115,9 +134,13 @@ class FeedMessage(View):
     actor: str = Field(description="The name of `committer`.")
     committer: Principal
     approver: Principal | None
-    releaser: Principal | None = Field(description="Who accepted what a guard held. That is not an approval.")
-    reason: str = Field(description=f"Its first {_MAX_REASON_LENGTH:,} characters.")
-    approval_reason: str | None = Field(description="The reason of the approval or the acceptance, shortened likewise.")
+    releaser: Principal | None = Field(
+        description="Who accepted the changes after a safety check held them. This does not count as an approval."
+    )
+    reason: str = Field(description=f"The reason for the run, truncated to {_MAX_REASON_LENGTH:,} characters.")
+    approval_reason: str | None = Field(
+        description="The reason that was given for approving or accepting the changes. It is truncated like `reason`."
+    )
 
 
 class Part(View):
@@ -125,8 +148,13 @@ class Part(View):
 
     number: int = Field(ge=1)
     count: int = Field(ge=1)
-    sha256: str = Field(description="The digest of the joined texts. It is the same in all parts.")
-    text: str = Field(description="Joined in order, the texts are a JSON object with the fields that were left empty.")
+    sha256: str = Field(
+        description="The SHA-256 digest of the concatenated `text` of all parts. Every part has the same digest."
+    )
+    text: str = Field(
+        description="A fragment of a JSON object. Concatenate the fragments in order to get the fields that were left"
+        " empty in the message."
+    )
 
 
 class OperationMessage(ObjectChange, FeedMessage):
@@ -134,11 +162,16 @@ class OperationMessage(ObjectChange, FeedMessage):
 
     operation_id: str
     attempt: int = Field(description="The attempt that decides the outcome.")
-    outcome: Outcome = Field(description="`unknown` is in doubt. `skipped` is a delete that was only recorded.")
-    effect: Effect | None = Field(description="What a check has found, if Infrahub did not confirm the write.")
+    outcome: Outcome = Field(
+        description="The result of the operation. `unknown`: the write may or may not have been applied. `skipped`: a"
+        " delete was recorded but not executed."
+    )
+    effect: Effect | None = Field(
+        description="If Infrahub did not confirm the write, the result of checking afterwards whether it was applied."
+    )
     error: str | None = Field(description="The code of the error, if Infrahub did not confirm the write.")
     error_message: str | None = Field(
-        default=None, description="The text of that error with Infrahub's reason, in which secrets are masked."
+        default=None, description="The error message, including Infrahub's reason. Secrets are masked."
     )
     choices: dict[str, Signoff] = Field(
         default={}, description="Who resolved a conflict in favour of the written value, and why, by field."
@@ -149,15 +182,24 @@ class OperationMessage(ObjectChange, FeedMessage):
 
 
 class RunMessage(FeedMessage):
-    """The summary of a run at one of its ends. Each operation on this branch counts once, by its checked outcome."""
+    """The summary of a run, sent each time the run ends.
 
-    status: RunState = Field(description="How it ended. It is `failed` once a check has seen no effect of its write.")
+    Each operation on this branch is counted once, by its checked outcome.
+    """
+
+    status: RunState = Field(
+        description="How the run ended. The status becomes `failed` if a later check finds that an unconfirmed write"
+        " had no effect."
+    )
     planned: int
     applied: int
     failed: int
     unknown: int
     skipped: int
-    proposal_branch: str | None = Field(description="The branch of its proposal, whose summary has the counts.")
+    proposal_branch: str | None = Field(
+        description="The branch of the run's Proposed Change, if any. The operations are counted in that branch's"
+        " summary."
+    )
 
 
 class FeedEntry(NamedTuple):
@@ -226,8 +268,8 @@ async def _describe_operations(
 ) -> list[OperationMessage]:
     """Return a message for each attempt.
 
-    The values are read after the attempts. If a check is projected in between, it can therefore change only the
-    values of a message that says ``unknown``, and that the check replaces.
+    The values are read after the attempts. A check that is projected in between can therefore affect only a message
+    that says ``unknown``. The check's own message then replaces that message.
     """
     if not attempts:
         return []
@@ -420,7 +462,7 @@ async def _summarize_run(ledger: Ledger, binding: BindingRow, event: StoredEvent
 
 
 async def _load_run(ledger: Ledger, logged: LoggedRun) -> Run:
-    """Return a run with its decisions. Those of a proposal are in the log of the default branch."""
+    """Return a run with its decisions. A proposal's decisions are in the log of the default branch."""
     for run in await ledger.runs.list_all(RunFilter(run_ids=[logged.run_id]), limit=None):
         if logged.log_id in (run.binding_id, run.outcome_binding_id):
             return run

@@ -1,8 +1,8 @@
-"""The present name of a field that was written before the schema changed.
+"""Find the current name of a field that was renamed in the schema after it was written.
 
-A write is stored under the name that its field had then. For example, ``note`` is written at position 5 and renamed to
-``community`` at position 9. From position 9 on, that write is the value of ``community``. A later write to ``note``
-belongs to another field, which has taken the name.
+The ledger stores each write under the name that the field had at the time. For example, event 5 writes the field
+``note``, and event 9 records that ``note`` was renamed to ``community``. From event 9 on, the written value is shown
+under ``community``. Any later write to ``note`` belongs to a different field that reuses the old name.
 """
 
 from __future__ import annotations

@@ -1,14 +1,17 @@
-"""The values that a run has found in Infrahub, and so did not have to write.
+"""List the values that a run did not need to write, because it found them already in Infrahub.
 
-For example, somebody corrects the serial of ``sw1`` in Infrahub, and then in the sheet::
+For example, somebody corrects the serial number of ``sw1`` from A to B, first in Infrahub and then in the source. The
+ledger tracks the field's *baseline*, which is the value that it expects in Infrahub::
 
      5  operation.applied   The first run writes A.
      6  run.applied         The baseline is A.
     11  run.applied         The baseline is B, although the second run has written nothing.
 
-A plan claims a new value only if it has written or found it, so the second run has found B. Nothing says who set it.
+A run records a new value only after writing it or finding it in Infrahub. The second run wrote nothing, so it must have
+found B. The ledger does not know who entered B.
 
-Found values are derived from the versions of the ownership whenever they are read. Only attributes are covered.
+These *found values* are not stored separately. They are computed on demand from the history of the ownership records.
+Only attributes are covered, not relationships.
 """
 
 from __future__ import annotations
@@ -38,12 +41,20 @@ class FoundValue(View):
     """A value that Infrahub already had when its source first stated it. It has no author."""
 
     field: str = Field(description="The present name of the field.")
-    value: Any = Field(description="Null if it was cleared. It is masked if the field is or was named like a secret.")
-    position: Position = Field(description="The end of the run that found it or, for a run on a branch, its merge.")
-    recorded_at: datetime = Field(description="When that run ended. The value was set at some time before.")
+    value: Any = Field(
+        description="The value found in Infrahub, or null if the field was cleared. It is masked if a current or"
+        " former name of the field suggests a secret."
+    )
+    position: Position = Field(
+        description="The number of the event that ended the run. For a run from a merged branch, the number of the"
+        " merge event."
+    )
+    recorded_at: datetime = Field(
+        description="The end time of the run that found the value. The value was set at some earlier time."
+    )
     source: str
     run_id: str
-    log_binding_id: int = Field(description="The binding whose log has the run.")
+    log_binding_id: int = Field(description="The ID of the destination whose log records the run.")
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +97,7 @@ async def read_found_values(
 
 
 class _ObjectReplay:
-    """Follows the writes and the baselines of one object. Its dictionaries are by the present names of the fields."""
+    """Replays the writes and baselines of one object. Its dictionaries are keyed by the present field names."""
 
     def __init__(self, ledger: Ledger, binding_id: int, field_names: FieldNames, start: OwnershipVersion) -> None:
         self._ledger = ledger

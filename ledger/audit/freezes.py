@@ -1,4 +1,8 @@
-"""The freezes and pauses of an audit report. They are read from events alone, so an export has them too."""
+"""List the freezes and pauses for an audit report.
+
+A freeze stops all writes to a destination, and a pause stops the schedule of one sync. Both are read from the event log
+alone, so they can also be listed from an export.
+"""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""The past of one object: every attempt to write it, and the origin of each of its values.
+"""Report the history of one object: every attempt to write it, and the origin of each of its values.
 
-The command line, the Python API, the HTTP API and the dashboard all use these models. They come from the ledger alone,
-so a change that was made directly at the destination appears only if a person has chosen to keep it, or if its source
-has made the same change.
+The command line, the Python API, the HTTP API and the dashboard all use the models in this module.
+
+The data comes from the ledger, not from Infrahub. A manual edit in Infrahub therefore appears only if a person has
+chosen to keep the edit, or if the same change was made in the source.
 """
 
 from __future__ import annotations
@@ -65,19 +66,24 @@ class ValueChange(View):
 
     old: Any = Field(description="The value that was observed before the write.")
     new: Any
-    is_old_known: bool = Field(description="False for a create, and for a plan that recorded no previous values.")
-    is_old_checked: bool = Field(description="False if `old` is not known, or is only the committer's statement.")
+    is_old_known: bool = Field(
+        description="Whether the old value is known. False for a create, and if the plan recorded no old values."
+    )
+    is_old_checked: bool = Field(
+        description="Whether `old` was verified. False if `old` is unknown, or was taken from the plan without a check."
+    )
     edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
     choice: Signoff | None = Field(default=None, description="Who resolved a conflict in favour of `new`, and why.")
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")
     link: Literal["added", "removed"] | None = Field(
         default=None,
-        description="Set if the link was written from its other end. `new` or `old` is then that peer alone.",
+        description="Set if the link was changed by a write to the linked object. In that case, `new` or `old`"
+        " contains only that object.",
     )
 
 
 class Cause(View):
-    """The object whose write or delete reached another one."""
+    """The object whose write or delete affected another object."""
 
     node_id: str | None
     kind: str
@@ -87,17 +93,32 @@ class Cause(View):
 class HistoryEntry(Maskable):
     """One attempt to write an object."""
 
-    position: Position = Field(description="The event of the outcome or, for a write on a branch, of its merge.")
+    position: Position = Field(
+        description="The number of the event that records the outcome. For a write from a merged branch, the number of"
+        " the merge event."
+    )
     recorded_at: datetime
     merge: RecordedMerge | None = Field(
         description="The merge that brought the write here, if it was made on a branch."
     )
-    branch_position: Position = Field(description="The event of the outcome in the log of that branch, or 0.")
-    outcome: Outcome = Field(description="`unknown` is in doubt. The others are proven, unless there is an `effect`.")
-    refused: bool = Field(description="Whether the log has `unknown` because Infrahub answered with an error.")
-    effect: Effect | None = Field(description="What a check has found, if the log has `unknown`. It decides `outcome`.")
-    observed_position: Position | None = Field(description="The event of that check, in the log of the outcome.")
-    action: Action = Field(description="`unlink` means that a peer of the object was deleted.")
+    branch_position: Position = Field(
+        description="For a write from a merged branch, the number of its event in that branch's log. Otherwise 0."
+    )
+    outcome: Outcome = Field(
+        description="The result of the attempt. `unknown` means that the write may or may not have been applied. Any"
+        " other result is certain, unless it was inferred from a later check (see `effect`)."
+    )
+    refused: bool = Field(
+        description="Whether the outcome was logged as `unknown` because Infrahub answered with an error."
+    )
+    effect: Effect | None = Field(
+        description="If the outcome was logged as `unknown`, the result of checking afterwards whether the write was"
+        " applied. This result determines `outcome`."
+    )
+    observed_position: Position | None = Field(
+        description="The number of the event that records `effect`. That event is in the same log as the write."
+    )
+    action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
     run_id: str
     operation_id: str
     ordinal: int
@@ -109,15 +130,21 @@ class HistoryEntry(Maskable):
     error: str | None
     message: str | None
     approval: Signoff | None = Field(description="The decision of an approver under an approval rule.")
-    release: Signoff | None = Field(description="The decision on a plan that only a guard held.")
+    release: Signoff | None = Field(
+        description="The decision to accept a plan that was held by a safety check, and not by an approval rule."
+    )
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
-    cause: Cause | None = Field(description="The object of the operation, if that is another one.")
-    found_name: str | None = Field(description="The name that the writer read in Infrahub, if the plan has another.")
+    cause: Cause | None = Field(
+        description="If this change is a side effect, the object that the operation wrote or deleted."
+    )
+    found_name: str | None = Field(
+        description="The object's name as read from Infrahub, if it differs from the name in the plan."
+    )
     source_edits: list[SourceEdit] = Field(
         default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
     )
     is_mapping_changed: bool = Field(
-        default=False, description="Whether the source's previous run had another mapping."
+        default=False, description="Whether the mapping had changed since the source's previous run."
     )
     changes: dict[str, ValueChange]
 
@@ -149,8 +176,8 @@ class History(View):
     has_more: bool = Field(description="Whether there are earlier entries. Pass the last position as `before`.")
     components: list[History] = Field(
         default_factory=list,
-        description="The attempts to write its ports and other components, at any depth, while they belonged to it."
-        " A page of a history has none.",
+        description="The histories of the object's components, such as ports, including nested components. Each covers"
+        " the time during which the component belonged to the object. Empty if the history is paginated.",
     )
 
     def list_timeline(self) -> list[HistoryEntry | FoundValue]:
@@ -174,23 +201,32 @@ class FieldBlame(Maskable):
     field: str
     value: Any = Field(description="The last confirmed value. It is null if there is no `last_change`.")
     peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `value`, where known.")
-    owner: str | None = Field(description="The source that owns the field. It need not be the last to write it.")
+    owner: str | None = Field(
+        description="The source that owns the field. A different source may have written the field last."
+    )
     owner_reason: OwnerReason | None = Field(
         default=None,
-        description="Why the owner has won, if another source has a value too. `taken`: it took the field from its"
-        " previous owner, as with `--force-conflicts`.",
+        description="Why this source owns the field, if another source also has a value. `taken` means that the field"
+        " was taken from its previous owner, for example with `--force-conflicts`.",
     )
-    claims: list[FieldClaim] = Field(default=[], description="What each source last said, starting with the owner.")
-    last_change: HistoryEntry | None = Field(description="Null if no write of the field is confirmed.")
+    claims: list[FieldClaim] = Field(
+        default=[], description="The latest value from each source, starting with the field's owner."
+    )
+    last_change: HistoryEntry | None = Field(
+        description="The last confirmed write of the field, or null if there is none."
+    )
     in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
     found: FoundValue | None = Field(
-        default=None, description="What a run has found in Infrahub since `last_change`. It is newer than `value`."
+        default=None, description="A value that a run found in Infrahub after `last_change`. It is newer than `value`."
     )
     kept_edit: KeptEdit | None = Field(default=None, description="The edit that has replaced `value` in Infrahub.")
-    former_name: str | None = Field(None, description="The name under which it was last written, if renamed since.")
+    former_name: str | None = Field(
+        None, description="If the field was renamed after its last write, the name that it had at that write."
+    )
     is_removed: bool = Field(False, description="Whether a later run found that the schema no longer has the field.")
     inherited_from: int | None = Field(
-        default=None, description="On a branch: the default branch's binding, if `last_change` is from there."
+        default=None,
+        description="The destination ID of the default branch, if this branch inherited `last_change` from it.",
     )
 
     @property
@@ -214,11 +250,16 @@ class Blame(View):
     node: Node
     fields: list[FieldBlame]
     claimed_by: list[str] = Field(description="The sources that map the object.")
-    enriched_by: list[str] = Field(description="The sources that only add values to it, with `update_only`.")
+    enriched_by: list[str] = Field(description="The sources that only add values to the object, with `update_only`.")
     unconfirmed: list[UnconfirmedValue] = Field(default=[], description="The values that no source states any more.")
-    deletion: HistoryEntry | None = Field(description="The delete that removed the object or, if `unknown`, may have.")
+    deletion: HistoryEntry | None = Field(
+        description="The delete that removed the object. If its outcome is `unknown`, the object may still exist."
+    )
     recorded_delete: HistoryEntry | None = Field(description="The last delete that was recorded but not executed.")
-    kept_deletion: KeptEdit | None = Field(default=None, description="Set if it was deleted by hand, and stays so.")
+    kept_deletion: KeptEdit | None = Field(
+        default=None,
+        description="Set if the object was deleted manually in Infrahub, and a person chose not to recreate it.",
+    )
 
     def get_field(self, name: str) -> FieldBlame:
         """Return the blame of one field, or raise ``KeyError``."""
@@ -396,7 +437,7 @@ async def _read_claimed_nodes_at(ledger: Ledger, node: Node, owned: ObjectOwners
 
 
 def _list_enriching_sources(owned: ObjectOwnership) -> list[str]:
-    """Leave out a source of which only unstated values remain, as in the grace period of an object that it dropped."""
+    """Return the sources that enrich an object, except those with only unstated values, as during a grace period."""
     return sorted(source for source, claim in owned.claims.items() if claim.update_only and not claim.stated.is_empty)
 
 
@@ -480,7 +521,7 @@ async def _load_entries_by_node(
     """Return the entries of each node at its ``positions``, newest first. Both are by ``Node.key``."""
     all_positions = set(chain.from_iterable(positions[node.key] for node in nodes))
     writes: dict[str | None, dict[Order, list[FieldWrite]]] = defaultdict(lambda: defaultdict(list))
-    merged_positions = defaultdict(set)  # The positions in the log of a branch, by that of its merge.
+    merged_positions = defaultdict(set)  # The positions in a branch's log, by the position of the merge.
     for write in await ledger.history.list_writes_at(binding_id, [node.key for node in nodes], all_positions):
         writes[write.node_id][write.order].append(write)
         merged_positions[write.position].add(write.branch_position)

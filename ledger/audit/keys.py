@@ -1,7 +1,9 @@
-"""The Ed25519 keys that sign checkpoints.
+"""Manage the Ed25519 keys that sign checkpoints of the event log.
 
-In the key folder, ``NAME.key`` is a private key (PKCS 8 PEM, mode 0600) and ``NAME.pub`` its public key. Every private
-key signs each checkpoint. To rotate keys, create a new one, give it to the auditors, then retire the old one.
+In the key folder, ``NAME.key`` is a private key (PKCS 8 PEM, mode 0600), and ``NAME.pub`` is the matching public key.
+Each checkpoint is signed with all private keys in the folder.
+
+To rotate keys, create a new key, give its public key to the auditors, and then retire the old key.
 """
 
 from __future__ import annotations
@@ -57,7 +59,7 @@ class PublicKey:
 
 def load_public_key(text_or_path: str) -> PublicKey:
     """Return a key that is given as ``NAME:HEX`` or as the path of a file. Raise ``ConfigurationError`` if invalid."""
-    # The error for a missing file quotes its path, so a shortened or a private key must not be taken for one.
+    # The error for a missing file quotes its path, so a truncated or private key must not be treated as a path.
     if re.fullmatch(rf"{_NAME.pattern}:\w*", text_or_path) or "PRIVATE KEY" in text_or_path:
         return PublicKey.parse(text_or_path)
     return _read_public_key(Path(text_or_path))
@@ -99,7 +101,7 @@ class KeyFolder:
         except OSError as exc:
             raise ConfigurationError(
                 f"Cannot read the key folder {self.path}: {exc.strerror}.",
-                next_action="correct its permissions, or the checkpoint_keys setting",
+                next_action="correct the folder's permissions, or the checkpoint_keys setting",
             ) from exc
         return [_read_public_key(path) for path in paths if path.suffix == ".pub"]
 
@@ -131,7 +133,7 @@ class KeyFolder:
         if not private_keys:
             raise ConfigurationError(
                 f"There is no signing key in {self.path}.",
-                next_action="create one with `apply-ledger checkpoint key new NAME`",
+                next_action="create a key with `apply-ledger checkpoint key new NAME`",
             )
         return private_keys
 

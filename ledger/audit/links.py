@@ -1,12 +1,14 @@
-"""The writes that change a link from its other end (ADR 0054).
+"""Find the changes to an object's links that were made by writing to the linked object (ADR 0054).
 
-For example, a run moves one end of a cable. It writes only the cable, but the link has an end on each port::
+For example, a run moves one end of cable ``patch-77`` from ``sw1`` to ``sw3``. The run writes only the cable, but the
+``cable`` field of two ports changes as well::
 
     patch-77       ends    [sw1 / uplink, sw2 / uplink] -> [sw3 / uplink, sw2 / uplink]
     sw1 / uplink   cable   removed patch-77
     sw3 / uplink   cable   added patch-77
 
-The first line is a row of ``field_write``. The others are *reverse writes*, which are found when somebody asks.
+The ledger stores only the first line, as a row of the ``field_write`` table. The other two lines are *reverse writes*,
+which this module computes on demand.
 """
 
 from __future__ import annotations
@@ -48,11 +50,11 @@ class ReverseWrite:
 
     @property
     def is_change(self) -> bool:
-        """Whether it made or removed the link."""
+        """Whether the write added or removed the link."""
         return self.was_linked != self.is_linked
 
     def to_write(self) -> FieldWrite:
-        """Return it as a write to the object, whose old or new value is the peer alone."""
+        """Convert the reverse write to a write to the object, whose old or new value is the peer alone."""
         reference = {"identity": self.peer.identity, "peer_kind": self.peer.kind}
         edits = select_source_edits(self.write.source_edits, self.write.field)
         return replace(
@@ -131,9 +133,9 @@ def list_peer_kinds(value: Any, peer_ids: Sequence[str | None] | None) -> dict[s
 
 
 async def identify_peers(ledger: Ledger, binding_id: int, writes: Sequence[FieldWrite], at: int) -> list[FieldWrite]:
-    """Return writes with the ids of the peers that the ledger has met only afterwards. The claims ``at`` break ties.
+    """Return writes with the peer ids that the ledger learned only later. The claims at position ``at`` break ties.
 
-    This only completes the guesses of :mod:`ledger.projections.guessed_peers`. A write with recorded ids lacks none.
+    This only completes the guesses of :mod:`ledger.projections.guessed_peers`. Recorded ids are already complete.
     """
     completed = list(writes)
     incomplete = {index: write for index, write in enumerate(writes) if None in (write.peer_ids or ())}
@@ -158,7 +160,7 @@ async def identify_peers(ledger: Ledger, binding_id: int, writes: Sequence[Field
 async def read_link_ends(ledger: Ledger, binding_id: int, kinds: Mapping[str, str]) -> LinkEnds:
     """Return the relationships that concern some nodes, whose ``kinds`` are given by node id.
 
-    The latest record of a kind covers its whole past. For a kind without one, the claims on the nodes stand in.
+    The latest schema record of a kind covers its whole past. If a kind has no record, the claims on the nodes are used.
     """
     ends = LinkEnds(await ledger.ownership.read_field_history(binding_id))
     unrecorded = [node_id for node_id, kind in kinds.items() if not ends.is_recorded(kind)]
@@ -209,7 +211,7 @@ async def list_reverse_writes(
         before = _find_old_peers(write, last_written.get(peer_end, set()))
         after = set(filter(None, write.peer_ids or ()))
         if None in (write.peer_ids or ()):
-            # That may be an old peer under a name which the ledger has not met, as after a rename by hand.
+            # The unknown peer may be an old peer under a name that the ledger has not seen, as after a manual rename.
             after |= {node_id for node_id in before if _is_claimed(claimed, peer.key, node_id, until)}
         if write.confirmed:
             last_written[peer_end] = after

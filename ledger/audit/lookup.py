@@ -1,4 +1,7 @@
-"""Finding objects by a present or former name, by identity, by node id or by a present or former value."""
+"""Find objects in the ledger by name, identifying fields, node id or field value.
+
+Former names and former values match too.
+"""
 
 from __future__ import annotations
 
@@ -93,7 +96,7 @@ async def search_values(
 
 
 async def _apply_found_values(ledger: Ledger, matches: Sequence[ValueMatch], text: str) -> list[ValueMatch]:
-    """Correct ``is_former``, which goes by the last write, where a run has found another value in Infrahub since."""
+    """Correct ``is_former``, which is based on the last write, if a run has since found a different value."""
     node_ids = defaultdict(list)
     for match in matches:
         node_ids[match.node.binding_id].append(match.node.key)
@@ -195,7 +198,7 @@ async def _find_by_value(
 def _share_one_name(matches: Sequence[NameMatch]) -> bool:
     """Return whether there is a name with which every object has matched.
 
-    One object can match with several of its names, so several names alone are no ambiguity.
+    One object can match with several of its names, so several names alone do not make a match ambiguous.
     """
     holders: dict[bytes, set[tuple[int, str]]] = defaultdict(set)
     for match in matches:

@@ -1,7 +1,7 @@
-"""The merged runs that were admitted under weaker rules than those of the default branch (ADR 0051).
+"""Find the runs that bypassed the default branch's rules by being merged from another branch (ADR 0051).
 
-Say ``main`` requires an approval of every change, and ``staging`` has an entry without that rule. A run writes to
-``staging``, and somebody merges the branch. The run's writes now count on ``main``, although its rule never saw them.
+Suppose that every change to ``main`` requires approval, but ``staging`` is configured without that rule. A run writes
+to ``staging``, and somebody merges the branch. The run's changes are now on ``main``, although nobody approved them.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from ledger.store.ledger import Ledger
 
 
 class WeakerSetting(NamedTuple):
-    """The value of a setting under which a run was admitted, and the stricter one of the default branch."""
+    """The value of a setting under which a run was admitted, and the default branch's stricter value."""
 
     name: str
     admitted: Any
@@ -27,7 +27,7 @@ class WeakerSetting(NamedTuple):
 
 
 class WeakerRun(NamedTuple):
-    """A run that a merge has taken past some settings of the default branch."""
+    """A run that bypassed some settings of the default branch through a merge."""
 
     run: Run
     merge: RecordedMerge
@@ -73,7 +73,7 @@ class MergedRunCheck:
 
     def _find_merge(self, run: Run) -> RecordedMerge | None:
         for merge in self._merges.get(run.outcome_binding_id, ()):
-            if run.proposal is not None:  # Its branch is its own.
+            if run.proposal is not None:  # A proposal has a branch to itself.
                 return merge
             if any(merge.opened_position <= position <= merge.head_position for position in list_admissions(run)):
                 return merge
@@ -89,7 +89,7 @@ class MergedRunCheck:
         return policies
 
     async def _list_policies_at_merge(self, merge: RecordedMerge) -> list[PolicyChanged]:
-        """Return all that were in force between the merge and its record, which can be made much later."""
+        """Return all policies in force between the merge and its recording, which can happen much later."""
         policies = []
         until = merge.position
         while True:
@@ -102,6 +102,9 @@ class MergedRunCheck:
 
 
 def list_admissions(run: Run) -> list[int]:
-    """Return their positions in the log to which a run was committed. For a proposal, that is the default branch."""
+    """Return the positions of a run's admissions, in the log to which the run was committed.
+
+    For a proposal, that is the default branch's log.
+    """
     kinds = {*START_KINDS, EventKind.DELIVERY_STARTED}
     return [step.position for step in run.timeline if step.kind in kinds]

@@ -1,10 +1,12 @@
-"""What each node was called at one position of the log (ADR 0054).
+"""Work out the name that each object had at a given point in the event log (ADR 0054).
 
-For example, the port ``sw1 / eth0`` is created, ``sw1`` is renamed to ``sw1-old``, and a new device takes its name. No
-run has written the port again, so its rows still say ``sw1``. They also have the node id of its device. The port's name
-is therefore put together from its own parts and the name of that node, which gives ``sw1-old / eth0``.
+For example, the port ``sw1 / eth0`` is created. Its device is then renamed to ``sw1-old``, and a new device takes the
+name ``sw1``. No run has written the port again, so the port's records still say ``sw1``. However, those records also
+contain the device's node id, which survives a rename. This module looks up the device's name by that id, and adds the
+port's own name to get ``sw1-old / eth0``.
 
-The own parts come from the last write, unless a source has found the object under a newer name since.
+An object's own name, here ``eth0``, comes from its last write. If a sync has since found the object under a newer name,
+the newer name is used.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ class NameParts(NamedTuple):
 def collect_name_parts(
     kind: str, written_as: dict[str, Any] | None, writes: Mapping[str, FieldWrite], claimed: ClaimedName | None
 ) -> NameParts | None:
-    """Return the latest that is known about each part of a node's name, or None if the ledger has not met it yet.
+    """Return the latest known value of each part of a node's name, or None if the ledger has not seen the node.
 
     Args:
         kind: The kind of the node.
@@ -97,7 +99,10 @@ class NodeNames:
         return None if reference is None else reference["identity"]
 
     def rename_node(self, node: Node) -> Node:
-        """Return a node under this name. A name with other fields, as another source uses, is no rename."""
+        """Return a node with its name updated.
+
+        Another source may identify the node by different fields. That does not count as a rename.
+        """
         identity = self.find_identity(node.node_id)
         if identity is None or identity.keys() != node.identity.keys() or format_name(identity) == node.name:
             return node

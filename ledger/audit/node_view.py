@@ -29,7 +29,7 @@ class NodeView(Maskable):
 
     @staticmethod
     def describe_claimed(row: BindingRow, node_id: str, kind: str, nodes: Mapping[str, Node]) -> dict[str, Any]:
-        """Return the same for a claimed object. One that sources only enrich may have no recorded name."""
+        """Return the values of these fields for a claimed object. An object that is only enriched may have no name."""
         node = nodes.get(node_id)
         identity = node.identity if node else {NODE_ID: node_id}
         name = node.name if node else format_name(identity)

@@ -1,12 +1,16 @@
-"""Verification that the tables which people read follow from the log (G9, ADR 0026).
+"""Verify that the projections, which are the tables derived from the event log, match the log (G9, ADR 0026).
 
-For example, a log has 120 events, its projections have reached event 117, and someone has edited the actor of a run:
+For example, a log has 120 events, and the tables are up to date as far as event 117. Somebody has edited the ``actor``
+column of a run. Verification finds the edit in three steps:
 
-1. One short transaction copies the tables, and notes 120 and 117. Writers can continue.
-2. The 120 events and their plans are loaded into a temporary database, where the usual projector folds 117 of them.
-3. The tables of both are compared. The report names the run's row in ``ledger.run``, and the column ``actor``.
+1. One short transaction copies the tables, and records the event numbers 120 and 117. Writers are not blocked.
+2. The 120 events and their plans are loaded into a temporary database. The tables are rebuilt there from the first 117
+   events.
+3. The copied tables are compared with the rebuilt tables. The report names the edited row of ``ledger.run``, and the
+   column ``actor``.
 
-The branches of a server inherit from each other and are merged, so they are always compared together.
+All branches of an Infrahub server are verified together, because branching and merging make their tables depend on each
+other.
 """
 
 from __future__ import annotations
@@ -34,7 +38,7 @@ _LISTED_ROWS = 20
 
 
 async def verify_projections(ledger: Ledger, reports: Sequence[VerifyReport], progress: Progress | None = None) -> None:
-    """Compare the tables with the logs that ``reports`` are about, and add the result to those. This only reads.
+    """Compare the tables with the logs that ``reports`` cover, and add the results to the reports. This only reads.
 
     A server is left out if one of its logs has failed verification, because that leaves nothing to compare with.
 
@@ -185,7 +189,7 @@ def _check_cursors(bindings: Sequence[SnapshotBinding], reports: Sequence[Verify
                 Check.TABLES,
                 None,
                 f"The tables end at event {cursor:,} and lack the run that ended with event {binding.due_position:,}, "
-                "although no writer is at work. They were set back, or the writer failed before it had updated them.",
+                "although no writer is running. The tables were set back, or the writer failed before updating them.",
             )
 
 

@@ -1,7 +1,7 @@
-"""The rule by which ``history --reason`` finds a ticket in a text.
+"""Build the pattern that ``history --reason`` uses to search for text, such as a ticket number.
 
-Case is ignored, and a match does not start or end within a word. ``CHG-1234`` is in "Rollback of chg-1234, part 2", and
-not in "CHG-12345". In SQL, that is ``reason ~* '\\mCHG-1234\\M'``.
+The search ignores case and matches only whole words. ``CHG-1234`` matches "Rollback of chg-1234, part 2", but not
+"CHG-12345". The SQL equivalent is ``reason ~* '\\mCHG-1234\\M'``.
 """
 
 from __future__ import annotations

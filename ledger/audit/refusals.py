@@ -46,9 +46,9 @@ class RefusedWrite(NamedTuple):
 
 
 async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
-    """Return those of the selected period, source, person and reason, oldest first.
+    """Return the refusals and rejections that match the selected period, source, person and reason, oldest first.
 
-    The objects of a refused plan are not stored, so they select nothing.
+    The objects of a refused plan are not stored, so filters by kind or object are ignored.
 
     Raises:
         TamperingError: An event is malformed, or the tables lack its run.
@@ -100,7 +100,7 @@ async def list_refused_writes(ledger: Ledger, selection: Selection) -> list[Refu
     """Return the selected writes that Infrahub refused or that failed, oldest first.
 
     Raises:
-        TamperingError: The tables lack the run of one.
+        TamperingError: The run of a write is missing from the tables.
     """
     attempts = await ledger.changes.list_failed_attempts(selection)
     if not attempts:

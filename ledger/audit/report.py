@@ -1,11 +1,15 @@
-"""The audit report: one printable HTML file with the result, the exceptions, the rules and the selected changes.
+"""Render the audit report as one printable HTML file.
 
-The changes are read once. They wait in a temporary file while the summary, which comes before them, is collected. So
-the two always agree, and the memory does not grow with the number of changes.
+The report contains a summary, the exceptions that an auditor should examine, the rules in force and the selected
+changes.
 
-The report confirms that the approver is not the committer. An approver who has the same name as the author of the
-source edit is listed but not refused, because the two systems have separate accounts and the writer cannot verify the
-source's change log.
+The summary comes first in the report, but is computed from the changes. The changes are therefore read once, and
+buffered in a temporary file until the summary is complete. As a result, the summary always agrees with the list, and
+memory use does not grow with the number of changes.
+
+The report confirms that a plan was not approved by the person who committed it. The approver may, however, have the
+same name as the person who edited the data in the source. The report lists such an approval as an exception. The writer
+still accepts the approval, because the source has separate user accounts and its change log cannot be verified.
 """
 
 from __future__ import annotations
@@ -66,7 +70,10 @@ _FIRST_RUN_KINDS = (
     EventKind.PLAN_REFUSED,
     EventKind.BRANCH_CLOSED,
 )
-"""The first of these ends the set-up. Holds and refusals count, so lifting a rule for that plan is listed."""
+"""The first event of these kinds ends the initial set-up.
+
+Holds and refusals are included, so that the report shows a rule that was lifted to let the first plan through.
+"""
 
 _SETTING_TITLES = {
     "require_approval": "Needs an approver who is not the committer",
@@ -84,7 +91,10 @@ Write = list[FieldChange]
 
 
 class SignedHead(NamedTuple):
-    """The event that a checkpoint signs, and whether that covers the selected ones. A verification names its keys."""
+    """The event that a checkpoint signs, and whether the signature covers the selected events and period.
+
+    ``keys`` is empty for a verified export, because the verification report names the keys.
+    """
 
     position: int
     hash: str
@@ -95,7 +105,7 @@ class SignedHead(NamedTuple):
 
 @dataclass
 class ObjectSample:
-    """A number of objects that a run has written, their kinds, and a change of each of the first few."""
+    """The number and kinds of some objects that a run has written, with example changes for the first few."""
 
     count: int = 0
     kinds: set[str] = field(default_factory=set)
@@ -257,7 +267,7 @@ async def stream_report(
 ) -> AsyncIterator[str]:
     """Yield the HTML of the report on ``selection``, which is what ``where`` selects in one binding.
 
-    ``verification`` is that of the export from which ``ledger`` was loaded, if it was.
+    If ``ledger`` was loaded from an export, ``verification`` is the result of verifying that export.
 
     Raises:
         TamperingError: An event is malformed, or the tables contradict each other.
@@ -352,7 +362,7 @@ async def _list_waived_holds(ledger: Ledger, run: Run) -> Sequence[Hold]:
 
 
 async def _list_forced_conflicts(ledger: Ledger, selection: Selection, run: Run) -> list[ForcedConflict]:
-    """Read them from the plan's claims, which admission enforces. Its review may show fewer."""
+    """Read the forced conflicts from the plan's claims, which admission enforces. The review may show fewer."""
     claims = []
     async for line in ledger.plans.iter_claim_lines(run.plan_checksum):
         if b'"forced":' not in line:  # This spares parsing nearly all lines.
@@ -393,7 +403,7 @@ async def _list_resolved_conflicts(ledger: Ledger, selection: Selection) -> list
 
 
 async def _add_policy(ledger: Ledger, selection: Selection, summary: Summary) -> None:
-    """Add the rules of the period. What was recorded before the first run is the starting rule, and no change."""
+    """Add the rules of the period. Settings recorded before the first run are initial rules, not changes."""
     binding_id = selection.binding.id
     first_runs = await ledger.events.list_of_kinds(binding_id, 0, selection.until, _FIRST_RUN_KINDS, limit=1)
     end_of_setup = first_runs[0].position if first_runs else selection.until

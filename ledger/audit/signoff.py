@@ -1,4 +1,4 @@
-"""A person's decision, as the history shows it."""
+"""Define how the history presents a person's decision, such as an approval: who decided, when and why."""
 
 from __future__ import annotations
 

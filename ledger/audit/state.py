@@ -1,9 +1,12 @@
-"""The state of objects at a position in the log, and the difference between two positions.
+"""Reconstruct the state of objects at a point in the event log, and compare the states at two points.
 
-A state has only what was written through this ledger. It is not a copy of the destination. A field that was
-renamed in the schema appears under the name that it has at that position, or at the later one of the two.
+A state contains only the values that were written through this ledger. It is not a full copy of the data in Infrahub.
 
-A link leads to a node. It has the name that this node has at the position, and follows the writes to both of its ends.
+If a field was renamed in the schema, it appears under the name that it had at the requested point. A comparison uses
+the field names from the later point.
+
+Links are tracked by node id, so a linked object also appears under the name that it had at the requested point. A link
+can be written from either of its two objects, and the state reflects the writes from both sides.
 """
 
 from __future__ import annotations
@@ -65,7 +68,7 @@ class ObjectState:
 
     @property
     def exists(self) -> bool:
-        """Whether it may exist: there was a write or an unconfirmed delete, and no confirmed delete."""
+        """Whether the object may exist: there was a write or an unconfirmed delete, and no confirmed delete."""
         return not self.is_deleted and bool(self.writes or self.in_doubt or self.deletion)
 
     @property
@@ -160,7 +163,7 @@ class StateChange:
 async def get_state(ledger: Ledger, node: Node, at: int, *, with_single_links: bool = False) -> ObjectState:
     """Return the state of one object at a position.
 
-    ``with_single_links`` adds those that were written only from their other end, such as the cable of a port.
+    ``with_single_links`` adds the single links that were written only from their other end, such as a port's cable.
     """
     reader = await _StateReader.open(ledger, node.binding_id, names_at=at, only=node)
     [state] = await reader.read_states([node], at, with_single_links=with_single_links)
@@ -202,7 +205,7 @@ def _are_different(first: ObjectState, second: ObjectState) -> bool:
     if first.is_deleted and second.is_deleted:
         return False
     if first.is_deleted or second.is_deleted:
-        # An object that was both created and deleted between the two positions is no difference.
+        # An object that was both created and deleted between the two positions does not count as a difference.
         predates_ledger = first.node.created_position is None
         return first.exists or second.exists or predates_ledger
     if first.recorded_delete != second.recorded_delete or first.list_doubts() != second.list_doubts():
@@ -211,7 +214,7 @@ def _are_different(first: ObjectState, second: ObjectState) -> bool:
 
 
 def _have_same_value(first: FieldWrite, second: FieldWrite) -> bool:
-    """Compare links by their nodes, so that the rename of a peer is no change and its replacement is one."""
+    """Compare links by node id, so that replacing a peer counts as a change but renaming it does not."""
     if first.peer_ids and second.peer_ids and None not in first.peer_ids + second.peer_ids:
         return set(first.peer_ids) == set(second.peer_ids)
     return same_bytes(first.new, second.new)
@@ -232,8 +235,8 @@ class _StateReader:
     """Reads the states of a binding's objects, in batches. It holds what all batches need.
 
     Attributes:
-        written_relationships: The names of all that any run has written. A reader for one object does without them.
-        names: The names that it has read, by position.
+        written_relationships: The names of all relationships that any run has written. None in a reader for one object.
+        names: The node names that have been read so far, by position.
     """
 
     ledger: Ledger
@@ -362,7 +365,10 @@ class _StateReader:
             _add_reverse_write(state, name, reverse)
 
     def _may_be_written(self, relationships: set[str]) -> bool:
-        """Spare a large state the search for other ends, because most links are only ever written from one."""
+        """Return whether any of these relationships may have been written.
+
+        Most links are only ever written from one end, so this usually avoids a search for the other end.
+        """
         return self.written_relationships is None or not relationships.isdisjoint(self.written_relationships)
 
     async def _read_own_writes(self, nodes: Sequence[Node], at: int) -> list[ObjectState]:

@@ -1,4 +1,7 @@
-"""The Parquet tables of an export. ``docs/how-to/audit.md`` has an example query."""
+"""Write and verify the Parquet tables in an export of the ledger.
+
+``docs/how-to/audit.md`` has an example query.
+"""
 
 from __future__ import annotations
 

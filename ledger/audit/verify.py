@@ -1,10 +1,13 @@
-"""Verification that a binding's log has not been tampered with (G8).
+"""Verify that a destination's event log has not been tampered with (G8).
 
-One pass over the events serves both the database and an export. Each event is checked against the hash chain and the
-checkpoints. Each run is then checked against its plan and the approval policy. The checks of runs matter even when the
-chain is intact: whoever removes an event can recompute the hashes, but usually leaves a run that contradicts itself.
+The same code verifies a log in the database and a log in an export. It reads the events once, and checks each event
+against the hash chain and the signed checkpoints. It then checks each run against the run's plan and the approval
+policy.
 
-The log of a merged branch is part of the evidence, so it is checked too, up to the head that the merge names.
+Checking the runs matters even if the hash chain is intact. An attacker who removes an event can recompute the hashes,
+but the remaining events of that run will usually be inconsistent.
+
+The log of each merged branch is verified too, up to the last event that was merged.
 """
 
 from __future__ import annotations
@@ -126,7 +129,7 @@ _RUN_STATES_AFTER: dict[str, _RunState] = {
     EventKind.PROPOSAL_ENDED: _RunState.MERGED_OR_CLOSED,
 }
 _RUN_STATES_AFTER_ENDING = {_RunState.RUNNING: _RunState.ENDED, _RunState.BEING_DELIVERED: _RunState.NOT_STARTED}
-"""What any other terminal event makes of a state. A delivery writes nothing here, so it can start again."""
+"""The state after any other terminal event. A delivery writes nothing to this branch, so it can start again."""
 
 
 class Check(StrEnum):
@@ -166,7 +169,7 @@ class AuditProblem(BaseModel):
 
 
 class LogHead(BaseModel):
-    """A binding and its last event."""
+    """A destination and the last event in its log."""
 
     url: str
     branch: str
@@ -175,7 +178,7 @@ class LogHead(BaseModel):
 
 
 class VerifyReport(LogHead):
-    """The result of verifying one binding."""
+    """The result of verifying one destination."""
 
     runs: int = Field(default=0, description="The number of runs checked.")
     head_recorded_at: datetime | None = Field(default=None, description="The time of the last event.")
@@ -183,17 +186,21 @@ class VerifyReport(LogHead):
         default=None,
         description="The last event that a given checkpoint covers. A rewrite of later events cannot be detected.",
     )
-    signed_at: str | None = Field(default=None, description="When that checkpoint was signed.")
-    signed_by: list[str] = Field(default=[], description="The trusted public keys that signed it.")
+    signed_at: str | None = Field(default=None, description="When the checkpoint at `signed_position` was signed.")
+    signed_by: list[str] = Field(default=[], description="The trusted public keys that signed the checkpoint.")
     unsigned_events: int = Field(
-        default=0, description="The number of later events, without those that record a checkpoint or a new writer."
+        default=0,
+        description="The number of events after `signed_position`. Events that only record a checkpoint or a new"
+        " writer are not counted.",
     )
-    unsigned_runs: int = Field(default=0, description="The number of runs that those events belong to.")
+    unsigned_runs: int = Field(default=0, description="The number of runs that have events after `signed_position`.")
     tables_position: int | None = Field(
         default=None, description="The last event that the tables include, or null if they were not compared."
     )
     losses: dict[int, LossAccepted] = Field(
-        default={}, description="Each `loss.accepted` by position. The log lacks the events that it abandons."
+        default={},
+        description="The `loss.accepted` events, by event number. Each records that a person accepted the loss of some"
+        " events from the log.",
     )
     problem_count: int = 0
     problems: list[AuditProblem] = Field(default=[], description=f"The first {MAX_LISTED_PROBLEMS} problems found.")
@@ -234,7 +241,7 @@ class VerifyReport(LogHead):
         if self.tables_position is None:
             sentences.append("The tables were not compared with the log.")
         elif lag := self.tables_lag:
-            sentences.append(f"The tables lack the last {format_count(lag, 'event')}, and so does what reads them.")
+            sentences.append(f"The tables lack the last {format_count(lag, 'event')}, so reports will lack them too.")
         if self.signed_position is None:
             sentences.append("No checkpoint was checked, so a complete rewrite of the log would not be detected.")
         elif self.unsigned_events:
@@ -303,7 +310,7 @@ async def verify_binding(
     row = await ledger.bindings.get(binding)
     if row is None:
         raise NotFoundError(
-            f"The ledger has no destination {binding}.", next_action="list them with `apply-ledger runs`"
+            f"The ledger has no destination {binding}.", next_action="list the destinations with `apply-ledger runs`"
         )
 
     async def is_delivered(commit: PlanCommit) -> bool:
@@ -322,7 +329,7 @@ async def verify_binding(
         report.add_problem(Check.CHAIN, row.head_position, "The event table has rows that are not in the chain.")
     # History and blame take a run's actor and plan from the inbox.
     for position in await ledger.events.find_altered_commits(row.id):
-        report.add_problem(Check.PLANS, position, "The inbox's copy of this commit is missing or different.")
+        report.add_problem(Check.PLANS, position, "The copy of this commit in the inbox table is missing or different.")
     return report
 
 
@@ -348,7 +355,7 @@ async def _iter_stored_events(ledger: Ledger, binding_id: int, until: int) -> As
             yield event
     except (UnreadableValueError, OverflowError, ValueError) as exc:
         raise TamperingError(
-            "This event or a later one has a value that cannot be read.", next_action="compare it with a backup"
+            "This event or a later one has a value that cannot be read.", next_action="compare the log with a backup"
         ) from exc
 
 
@@ -446,7 +453,7 @@ class _LogVerifier:
         return (commit.run_id, commit.plan_checksum) in self._deliveries
 
     def check_merges(self, branch: _LogVerifier) -> None:
-        """Compare the merges of one branch name with its checked log, and report that log's problems at the first."""
+        """Compare the merges of one branch name with its checked log. Report that log's problems at the first merge."""
         name = branch.report.branch
         merges = {position: merge for position, merge in self.merges.items() if merge.branch == name}
         for position, merge in merges.items():
@@ -469,7 +476,7 @@ class _LogVerifier:
         body = parse_valid_body(event)
         self._check_freeze(event, body)
         if body is None:
-            message = f"It is not a valid {event.kind} event of a known version."
+            message = f"This is not a valid {event.kind} event of a known version."
             self.report.add_problem(Check.EVENTS, event.position, message)
         elif event.detail is not None:
             self._check_detail(event, body)
@@ -499,7 +506,7 @@ class _LogVerifier:
     async def _finish(self) -> None:
         report = self.report
         if (self._chain.position, self._chain.head.hex()) != (report.head_position, report.head_hash):
-            message = f"The log ends here, which does not match its head at position {report.head_position:,}."
+            message = f"The log ends here, which does not match its recorded end at position {report.head_position:,}."
             report.add_problem(Check.CHAIN, self._chain.position, message)
         for run in self._open_runs.values():
             await self._check_run(run)
@@ -528,15 +535,19 @@ class _LogVerifier:
         try:
             attach_texts(body, event.detail)
         except ValueError:
-            self.report.add_problem(Check.EVENTS, event.position, "The texts that are kept beside it were changed.")
+            self.report.add_problem(
+                Check.EVENTS, event.position, "The error messages stored with this event were changed."
+            )
 
     def _check_recorded_checkpoint(self, event: StoredEvent, checkpoint: Checkpoint) -> None:
         """Check a checkpoint in the log. It can reveal a rewrite, but not rule one out: a forger would omit it."""
         claimed_signers = find_claimed_signers(checkpoint, self._keys)
         if find_signers(checkpoint, claimed_signers) != claimed_signers:
-            self.report.add_problem(Check.CHECKPOINTS, event.position, "Its checkpoint has a forged signature.")
+            self.report.add_problem(
+                Check.CHECKPOINTS, event.position, "The checkpoint in this event has a forged signature."
+            )
         elif not self._matches(checkpoint):
-            message = f"Its checkpoint does not match the log up to event {checkpoint.position:,}."
+            message = f"The checkpoint in this event does not match the log up to event {checkpoint.position:,}."
             self.report.add_problem(Check.CHECKPOINTS, event.position, message)
 
     def _matches(self, checkpoint: Checkpoint) -> bool:
@@ -550,7 +561,7 @@ class _LogVerifier:
         is_claim = event.kind == EventKind.WRITER_OPENED
         expected = self._epoch + 1 if is_claim else self._epoch
         if event.writer_epoch != expected:
-            message = f"It has writer epoch {event.writer_epoch} instead of {expected}."
+            message = f"The event has writer epoch {event.writer_epoch} instead of {expected}."
             self.report.add_problem(Check.EVENTS, event.position, message)
         if is_claim:
             self._epoch = event.writer_epoch
@@ -561,7 +572,7 @@ class _LogVerifier:
         elif isinstance(body, DestinationFrozen):
             self._freeze = self._freeze or body  # A repeat cannot let a further operation through.
         elif self._freeze is not None and _breaks_freeze(event, self._freeze):
-            message = f"It is {event.kind} of run {event.run_id}, during a freeze by {self._freeze.principal}."
+            message = f"Run {event.run_id} recorded {event.kind} during a freeze by {self._freeze.principal}."
             self.report.add_problem(Check.FREEZES, event.position, message)
 
     async def _add_to_run(self, run_id: str, event: StoredEvent, body: Body | None) -> None:
@@ -631,7 +642,7 @@ def _check_order(run: _RunEvents, report: VerifyReport) -> None:
         if state not in _REQUIRED_RUN_STATES.get(event.kind, _ONCE_COMMITTED):
             # The verifier forgets a run once it is applied.
             found = "not committed, or already applied" if state == _RunState.NOT_COMMITTED else state
-            report.add_problem(Check.EVENTS, event.position, f"It is {event.kind}, but run {run.id} is {found}.")
+            report.add_problem(Check.EVENTS, event.position, f"The event is {event.kind}, but run {run.id} is {found}.")
             return
         if event.kind in _RUN_STATES_AFTER:
             state = _RUN_STATES_AFTER[event.kind]
@@ -691,7 +702,9 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
         is_skipped = event.kind == EventKind.OPERATION_SKIPPED
         if is_skipped != operation.is_recorded_delete:
             required = "skipped" if operation.is_recorded_delete else "executed"
-            message = f"It is {event.kind}, but the plan of run {run.id} requires this operation to be {required}."
+            message = (
+                f"The event is {event.kind}, but the plan of run {run.id} requires this operation to be {required}."
+            )
             report.add_problem(Check.OUTCOMES, event.position, message)
             return
         if is_skipped or event.kind == EventKind.OPERATION_APPLIED:
@@ -706,7 +719,7 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
 
 
 def _check_observations(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
-    """Report each observation that is not the only one of an unknown outcome, or sees another node than planned."""
+    """Report each observation that has no unchecked unknown outcome, or whose node does not match the plan."""
     planned_ids = {operation.operation_id: operation.destination_id for operation in operations}
     unchecked: dict[int, tuple[str | None, int | None, int | None]] = {}  # By position.
     for event in run.events:
@@ -717,15 +730,15 @@ def _check_observations(run: _RunEvents, operations: Sequence[PlannedOperation],
             unchecked.clear()
         elif event.kind == EventKind.WRITE_OBSERVED and isinstance(body := parse_valid_body(event), WriteObserved):
             if unchecked.pop(body.outcome_position, None) != attempt:
-                message = f"Run {run.id} has no unchecked unknown outcome for this observation."
+                message = f"The event records a check of a write, but run {run.id} has no such write left to check."
                 report.add_problem(Check.OUTCOMES, event.position, message)
             elif body.node_id and planned_ids.get(OperationId(str(event.operation_id))) not in (None, body.node_id):
-                message = f"It observes another node than the plan of run {run.id} writes."
+                message = f"The object in this event does not match the plan of run {run.id}."
                 report.add_problem(Check.OUTCOMES, event.position, message)
 
 
 def _check_peer_ids(run: _RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
-    """Report each outcome or observation whose node ids cannot be those of its operation's peers."""
+    """Report each outcome or observation whose peer ids do not match the peers in its operation."""
     by_id: dict[str | None, PlannedOperation] = {operation.operation_id: operation for operation in operations}
     for event in run.events:
         operation = by_id.get(event.operation_id)
@@ -733,7 +746,7 @@ def _check_peer_ids(run: _RunEvents, operations: Sequence[PlannedOperation], rep
             continue
         body = parse_valid_body(event)
         if isinstance(body, LinkedWrite) and not _are_planned_peers(operation, body.peer_ids):
-            message = f"It links to other peers than the plan of run {run.id} has."
+            message = f"The linked objects in this event do not match the plan of run {run.id}."
             report.add_problem(Check.OUTCOMES, event.position, message)
 
 
@@ -795,5 +808,5 @@ def _find_approval_problem(approval: Approval, commit: PlanCommit, *, needs_appr
     if grant.token_id is None:
         return "an approval rule applied, but no approver decided"
     if any(grant.principal.is_same_person(chooser) for chooser in approval.request.choosers):
-        return "the person who chose one of its values approved it"
+        return "the approver also chose one of the plan's values"
     return "its committer approved it" if grant.principal.is_same_person(commit.principal) else None

@@ -1,15 +1,19 @@
-"""Noticing that a log has lost events, from the heads that are known outside the database (ADR 0053).
+"""Detect that the database has lost events, using information kept outside the database (ADR 0053).
 
-Suppose that a worker has appended event 120, and that the database then fails over to a standby which ends at 105. The
-standby's log is intact, and nothing in it tells of the writes that are missing. But the worker remembers the hash of
-event 120, and does not find it, even if other events have filled the positions since. It reports that head to the
-database, which stops the other workers too. A person then accepts the loss, which abandons the head.
+The *head* of a log is the number and hash of its latest event. Each process remembers the heads that it has seen. It
+can also save a head in a file, called a *receipt*, for the next process to check.
 
-A head that is found vouches for all earlier ones, so each check replaces the heads that it has compared with the
-present one. A *receipt* is such a head in a file, for the next process.
+Suppose that a worker appends event 120, and the database then fails over to a standby whose log ends at event 105. The
+standby's log looks intact, but the worker cannot find the remembered hash of event 120. This check works even if new
+events have since reused the missing numbers. The worker records the loss in the database, which stops the other workers
+too. Once a person accepts the loss, the missing head is *abandoned* and no longer stops the workers.
 
-A file can also be left from another ledger, such as that of a trial. Its head is *foreign*. It stops the process that
-finds it, because an empty database in place of a used one looks the same, but it is not reported.
+If a remembered head is still in the log, the hash chain guarantees that all earlier events are there too. After a
+successful check, the process therefore replaces the checked heads with the current head.
+
+A file can also be left over from a different ledger, such as a trial installation. The head in such a file is
+*foreign*. A process that finds a foreign head stops, because the real database may have been replaced by an empty one.
+The process does not record a loss in the database, so other workers are not affected.
 """
 
 from __future__ import annotations
@@ -42,7 +46,7 @@ _FILES = "[0-9]*.json"
 
 
 class Witness:
-    """Remembers the heads of logs, and checks that the database still has them. One serves a whole process.
+    """Remembers the heads of logs, and checks that the database still has them. A process needs one instance.
 
     Args:
         receipts: The folder for receipts. Without it, heads are kept only in memory.
@@ -61,7 +65,7 @@ class Witness:
         """Check a log against the known heads and ``others``, and return its head, or None if it is empty.
 
         Raises:
-            LostEventsError: This process or another has missed a head, and nobody has accepted that.
+            LostEventsError: This process or another has found that a head is missing, and nobody has accepted the loss.
             OtherLedgerError: The only missing heads are foreign.
         """
         binding = binding.normalised()
@@ -73,8 +77,8 @@ class Witness:
     async def check_changed_logs(self, ledger: Ledger) -> list[KnownHead]:
         """Check each log whose head is not the remembered one, and return the lost heads that stop writers.
 
-        A log that has become dormant is checked once more. It cannot lose a write unless the default branch loses the
-        later record of its end, and its receipt stays.
+        A log that has become dormant is checked one last time, and its receipt is kept. Such a log cannot lose a write
+        unless the default branch also loses the later event that records the end of the branch.
         """
         hashes = {row.binding: row.head_hash for row in await ledger.bindings.list_active() if row.head_position}
         foreign = []
@@ -105,7 +109,7 @@ class Witness:
     async def _compare(
         self, ledger: Ledger, binding: DestinationBinding, others: Collection[KnownHead] = ()
     ) -> tuple[KnownHead | None, list[KnownHead]]:
-        """Return the present head and the lost ones. If none is lost, remember the present one instead of them."""
+        """Return the present head and the lost heads. If none is lost, the present head replaces the checked heads."""
         remembered = set(self._heads.get(binding, ()))
         receipts = await asyncio.to_thread(self._read_receipts, binding)
         known = [*remembered, *receipts.values(), *others]

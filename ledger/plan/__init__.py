@@ -1,6 +1,9 @@
-"""Plan artifacts: their format, storage, verification and validation.
+"""Define the format of a plan, and write, read, verify and validate its files.
 
-The names below are the public API. They load lazily, so that importing one submodule stays cheap.
+A plan lists the creates, updates and deletes that bring Infrahub in line with a source.
+
+The names in ``__all__`` are the public API. They are imported on first use, so that importing one submodule does not
+load the whole package.
 """
 
 from __future__ import annotations

@@ -1,8 +1,11 @@
-"""Canonical JSON, the encoding of everything that is hashed, and the ids that are derived from it.
+"""Encode values as canonical JSON, and derive ids from that encoding.
 
-It is UTF-8 without a byte order mark, with sorted keys, no whitespace and no ASCII escaping. Values without a unique
-encoding are rejected, so equal bytes mean equal values. Timestamps keep their time zone. Nesting and integer length
-have fixed limits, so that every process can read what another one wrote.
+Checksums and ids are hashes, so the same value must always produce the same bytes. Canonical JSON is UTF-8 with sorted
+keys. It has no byte order mark and no whitespace between tokens, and it does not escape non-ASCII characters.
+
+A value without a unique encoding is rejected, so equal bytes mean equal values. Timestamps keep their time zone. The
+nesting depth and the length of integers have fixed limits, so that every process can read the output of any other
+process.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Changes: everything that a plan does to one object.
+"""Group the records of a plan into changes. A *change* is everything that the plan does to one object.
 
-Suppose that a plan moves device sw1 to a new site. Its files have three records of that:
+Suppose that a plan moves device sw1 to a new site. The move appears in three of the plan's files:
 
-* ``operations.jsonl`` has the update, which the writer sends.
-* ``coverage.jsonl`` has a line with the old site, which also says that the update needs the create of the new one.
-* ``claims.jsonl`` has what the source asserts about sw1 from now on.
+* ``operations.jsonl`` contains the update that the writer sends to Infrahub.
+* ``coverage.jsonl`` records the old site. It also records that the update depends on creating the new site.
+* ``claims.jsonl`` contains the source's new *claim*: the values and links that the source now gives sw1.
 
-In memory, these are one :class:`Change`. :func:`join_records` makes changes from records, and :func:`build_records`
-turns them back into records.
+In memory, these three records form one :class:`Change`. :func:`join_records` builds changes from records, and
+:func:`build_records` converts changes back into records.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ class Change:
         target: The object's node id or, for a new object, the id of its create.
         operation: The main operation. None if only the claim changes.
         steps: Further updates of the object, before or after the main operation.
-        line: Its line in the coverage report, if the plan has a report. A change without an operation has one only if
-            it forces a conflict, or if the plan records or postpones a delete of the object.
+        line: The object's line in the coverage report, if the plan has a report. A change without an operation has a
+            line only if it forces a conflict, or if the plan records or postpones a delete of the object.
         claim: The source's new claim, if that differs from the one in the ledger.
         needs: Its dependencies: the changes without which it cannot be applied. Plan files use this field name.
         holds: Every reason why it waits for a person. A saved plan keeps only their causes.
@@ -71,7 +71,7 @@ class Change:
 
     @property
     def cascade(self) -> Sequence[RemovedObject]:
-        """The objects that a delete removes, its own first."""
+        """The objects that a delete removes, starting with the deleted object itself."""
         if self.operation is None:
             return ()
         return self.operation.cascade or ()
@@ -90,7 +90,7 @@ class Change:
 
     @property
     def forced_by_option(self) -> Sequence[str]:
-        """Those of them that no person has chosen, so that only a pass with ``--force-conflicts`` repeats them."""
+        """The forced fields that no person has chosen. Only a pass with ``--force-conflicts`` forces them again."""
         return [name for name in self.claim.forced if name not in self.claim.chosen] if self.claim else ()
 
     @property
@@ -100,7 +100,7 @@ class Change:
 
     @property
     def loss(self) -> HeldLoss | None:
-        """What the change gives up without a write, if it is held for that."""
+        """The ownership that the change releases without a write, if the change is held for that reason."""
         return self.claim.loss if self.claim else None
 
     @property
@@ -110,12 +110,12 @@ class Change:
 
     @property
     def operation_line(self) -> CoverageLine | None:
-        """The line, if it is that of an operation or a recorded delete. No other line records needs or a hold."""
+        """The line, if it belongs to an operation or a recorded delete. Only those record dependencies and holds."""
         return self.line if self.line and self.line.operation_id else None
 
     @property
     def hold_cause(self) -> HoldCause | None:
-        """The cause of the highest rank. None if the change is safe, or only needs a held one."""
+        """The highest-ranking cause. None if the change is safe, or only depends on a held change."""
         if self.holds:
             by_rank = sorted(self.holds, key=lambda hold: HOLD_CAUSES[hold.cause].rank)
             return by_rank[-1].cause
@@ -134,7 +134,7 @@ class Change:
         operation = self.merge_operations()
         cascade = {}
         for removed in omit_derived(self.cascade):
-            # A password that is set later makes the delete stale, so it is another write.
+            # A password that is set later makes the delete stale, so it must change the fingerprint.
             cascade[removed.id] = [removed.values, removed.links, *removed.secrets]
         parts = [operation.operation_id, operation.destination_id, operation.field_values, cascade, self.observed]
         return hashlib.sha256(canonical_json_bytes(parts)).hexdigest()
@@ -157,7 +157,7 @@ class PlanContent:
     Attributes:
         other_lines: The lines that belong to no change, such as those of skipped rows and lost conflicts.
         recorded_deletes: The deletes that the writer only records. They are not changes.
-        knows_ownership: False if the plan has no claims file, like one of another tool.
+        knows_ownership: False if the plan has no claims file, as with plans from other tools.
     """
 
     changes: Sequence[Change] = ()
@@ -207,14 +207,14 @@ def join_records(
 ) -> PlanContent:
     """Return the content of a plan: a change for each main operation, in order, and then one for each other claim.
 
-    Approval rules judge the result, and a plan may be made by hand, so no record is dropped even if it makes no sense.
+    Approval rules are evaluated on the result, and a plan may be made by hand, so even an inconsistent record is kept.
     Two main operations on one node give two changes, which share the target and the steps.
     """
     recorded_deletes = [operation for operation in operations if operation.is_recorded_delete]
     writes = [operation for operation in operations if not operation.is_recorded_delete]
     written = {operation.target for operation in writes if operation.step is None}
     steps = group_steps(operation for operation in writes if operation.target in written)
-    # A step without a main operation stands in for one.
+    # A step without a main operation is treated as a main operation.
     main_operations = [operation for operation in writes if operation.step is None or operation.target not in written]
 
     claims_of_writes: dict[TargetId, ClaimChange] = {}
@@ -254,7 +254,7 @@ def join_records(
 
 
 def _find_claim_target(line: CoverageLine) -> TargetId | None:
-    """Return the target of the claim that a line without a write goes with, if any.
+    """Return the target of the claim that belongs to a line without a write, if there is such a claim.
 
     A recorded or postponed delete goes with the release of its object. A claim can also force a value that the node
     already has. Its line then has no operation, but names the peers of a link, which the claim has only by id.
@@ -269,7 +269,7 @@ def _find_claim_target(line: CoverageLine) -> TargetId | None:
 
 def _read_dependencies(change: Change) -> Change:
     claim, line = change.claim, change.operation_line
-    # Without its dependencies, the claim equals the same one of a plan in the making.
+    # Move the dependencies off the claim, so that a loaded claim equals the same claim in an unsaved plan.
     if claim is not None and claim.needs:
         return replace(change, needs=claim.needs, claim=claim.model_copy(update={"needs": []}))
     if line is not None and line.needs:

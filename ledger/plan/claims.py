@@ -1,8 +1,13 @@
-"""Claims: what a source asserts about the objects that it maps.
+"""Define claims, and the file in which a plan stores them.
 
-``plan/claims.jsonl`` has one line for each object whose claim differs from the one in the ledger, so it grows with
-change and not with the inventory. An object is named by its node id or, if the plan creates it, by the id of that
-operation.
+A *claim* is the set of values and links that one source gives one object. The ledger remembers the latest claims, and
+uses them to decide which source owns each field.
+
+``plan/claims.jsonl`` has one line for each claim that the plan changes. The size of the file therefore depends on the
+number of changes, not on the size of the inventory.
+
+A line identifies its object by Infrahub's node id. A new object has no node id yet, so the line uses the id of the
+create operation instead.
 """
 
 from __future__ import annotations
@@ -40,9 +45,9 @@ class Claim(StrictModel):
         peers: The sorted peers of each cardinality-many relationship.
         update_only: Whether the source only enriches the object. Such a claim has no identity, and blocks no delete.
         row_keys: The canonical JSON of the identifiers by which each ``update_only`` row has found the object.
-        unstated: The sorted fields that the source is silent about. They have what it said before.
-        unmapped: For each field that the source has let go of, the :func:`hash_value` of its last value or link.
-            It asserts nothing, and only shows whether a value is new when the field is mapped again.
+        unstated: The sorted fields that are now missing from the source's data. They keep their earlier values.
+        unmapped: For each field that the source has released, the :func:`hash_value` of its last value or link. The
+            hash asserts nothing, and only shows whether a value is new when the field is mapped again.
         unwritten: Ignored. Plans of version 0.3.0 can have it.
     """
 
@@ -70,7 +75,7 @@ class Claim(StrictModel):
 
     @property
     def stated(self) -> Claim:
-        """The claim without the fields that its source is silent about."""
+        """The claim without its unstated fields."""
         if not self.unstated:
             return self
         return self.select(set(self.all_fields).difference(self.unstated))
@@ -120,7 +125,7 @@ class Claim(StrictModel):
         )
 
     def with_unstated(self, fields: Iterable[str]) -> Claim:
-        """Return this claim with silence about exactly these fields, as far as it has them."""
+        """Return this claim with exactly these fields marked as unstated. Fields that it lacks are ignored."""
         unstated = sorted(set(fields).intersection(self.all_fields))
         return self if unstated == self.unstated else self.model_copy(update={"unstated": unstated})
 
@@ -137,7 +142,7 @@ class Claim(StrictModel):
         )
 
     def rename_fields(self, names: Mapping[str, str]) -> Claim:
-        """Return this claim with new names for some fields. ``names`` has them by their old names."""
+        """Return this claim with some fields renamed. ``names`` maps old names to new names."""
         return self.model_copy(
             update={
                 "identity": self.identity and rename_keys(self.identity, names),
@@ -156,7 +161,7 @@ def hash_value(value: Any) -> str:
 
 
 def keep_hashes(unmapped: dict[str, str]) -> Claim | None:
-    """Return what remains of a claim that says nothing any more: its hashes, in a claim that blocks no delete."""
+    """Return a claim that contains only these hashes and blocks no delete, or None if there are no hashes."""
     return Claim(update_only=True, unmapped=unmapped) if unmapped else None
 
 
@@ -245,7 +250,7 @@ class OwnedValue(StrictModel):
 
 
 class FoundValues(StrictModel):
-    """What some fields of an object have, or had, at the destination, in the shape of a ``Baseline``."""
+    """The values of some fields as found at the destination, in the shape of a ``Baseline``."""
 
     values: dict[str, Any] = Field(default_factory=dict)
     links: dict[str, KeyText | None] = Field(default_factory=dict)
@@ -260,8 +265,9 @@ class Restoration(StrictModel):
             only the restored peers that were in its baseline without a claim.
         released: The supplied values that the reverted run has replaced or claimed, by their source. Those that come
             back without a claim are released.
-        dropped_by: The sources that had dropped the object before the run. Any other has dropped it since, and the
-            revert does not undo that. None in the plans of versions up to 0.5.0, which always restore ``orphan_of``.
+        dropped_by: The sources that had dropped the object before the run. If another source has dropped the object
+            since, the revert does not undo that. None in the plans of versions up to 0.5.0, which always restore
+            ``orphan_of``.
     """
 
     owners: dict[str, str] = Field(default_factory=dict)
@@ -274,12 +280,12 @@ class Restoration(StrictModel):
 
 
 class HeldLoss(StrictModel):
-    """What a source gives up with a claim that is held as part of a mass loss, or as a doubted rename.
+    """What a source releases through a claim that is held as part of a mass loss, or as a suspicious rename.
 
     Attributes:
         identity: The object's name in the review.
-        fields: The fields that it no longer claims. Empty if it releases the object.
-        is_rename: Whether it keeps the object, but claims it under another key, which it may not write.
+        fields: The fields that the source no longer claims. Empty if the source releases the whole object.
+        is_rename: Whether the source keeps the object, but claims it under a new key that the source may not write.
     """
 
     identity: dict[str, Any]
@@ -288,7 +294,7 @@ class HeldLoss(StrictModel):
 
     @property
     def cause(self) -> HoldCause:
-        """The guard that doubts such a loss."""
+        """The guard that holds such a loss."""
         return "reassigned_ids" if self.is_rename else "mass_delete"
 
 
@@ -299,20 +305,21 @@ class ClaimChange(StrictModel):
         node: The node id, or the id of the operation that creates the object.
         claim: None releases the object.
         forced: The fields that are taken from their owners, with ``--force-conflicts`` or by a person's choice.
-        chosen: The forced fields whose value a person has chosen. The writer refuses the plan unless that still holds.
+        chosen: The forced fields whose value a person has chosen. The writer refuses the plan if a choice is no longer
+            in force.
         contested: The claimed fields that another source owned with a different value when the plan was made. The
-            writer refuses the plan if it finds other conflicts than these. Every forced field is among them.
+            writer refuses the plan if it finds different conflicts. Every forced field is also contested.
         replaced: The contested fields that are taken over because the source's value is new, and no source states
-            that of the owner.
-        vacated: The fields that the source gives up while another one has a different value. Only a source with the
-            same value inherits them. Versions up to 0.6.0 list none, so that any source could.
+            the owner's value.
+        vacated: The fields that the source releases while another source has a different value. Only a source with the
+            same value inherits them. Versions up to 0.6.0 list none, so any source could inherit them.
         agreed: The fields that were found with their claimed values, although their baselines differ.
         releases_blanks: Whether the blank text that any source has claimed on the object is released first.
         retracted: The values, links and peers that the source has supplied and now denies, and that stay for another
             source. Whatever else leaves its claim without being written is released.
         found: The new baselines of fields that the plan does not write, as in the repair of a restored server.
         needs: As ``CoverageLine.needs``, for an object that has no operation.
-        loss: What the claim gives up, if it is held for that and the object has no operation.
+        loss: What the claim releases, if it is held for that reason and the object has no operation.
     """
 
     kind: str
@@ -355,7 +362,7 @@ def check_claims(changes: Sequence[ClaimChange]) -> list[Finding]:
         if change.claim is not None and change.claim.values.keys() & change.claim.links.keys():
             findings.append(_report(change, "has a field that is both a value and a link"))
         if change.claim is not None and change.claim.update_only and change.claim.identity is not None:
-            findings.append(_report(change, "both maps the object and only enriches it"))
+            findings.append(_report(change, "is marked as update_only, but has an identity"))
     return findings
 
 

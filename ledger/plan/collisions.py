@@ -1,15 +1,17 @@
-"""Detection of objects that are distinct in the source but have the same key at the destination.
+"""Detect collisions: objects that are distinct in the source but would have the same key in Infrahub.
 
-Each create is compared with the final state of every other object, by human-friendly id and by the uniqueness
-constraints of its kind and its generics. A collision needs at least one create, because updates are keyed by id.
+Each new object is compared with the final state of every other object. The keys to compare are the kind's
+human-friendly id and its uniqueness constraints, including the constraints inherited from generics. A collision is
+reported only if it involves a new object, because an update finds its object by node id rather than by key.
 
-Key parts are compared as Infrahub compares them:
+The parts of a key are compared in the same way as in Infrahub:
 
-* Attributes are compared by the canonical bytes of their normal form.
-* Relationships are compared by the peer's kind and identity.
-* A null attribute counts as a value. An attribute that a create omits has its default, or null.
+* Attribute values are normalised, and then compared as canonical JSON.
+* Relationships are compared by the kind and identity of the linked object.
+* Null counts as a value. If a create omits an attribute, the attribute's default is used, or null if there is no
+  default.
 * A computed attribute is also compared by its inputs, because equal inputs give equal values.
-* A rule is skipped for an object if any of its parts is unknown, or is a relationship without a peer.
+* An object's key is not compared if it contains an unknown value or an empty relationship.
 """
 
 from __future__ import annotations

@@ -1,12 +1,15 @@
-"""The coverage report, which lists every resource that a plan considered.
+"""Define and check the coverage report, which lists every object that the planner considered.
 
-``plan/coverage.jsonl`` has one canonical line per mapping entry and object. That pair is a *resource*. Unchanged and
-skipped resources appear only here. Review and blame read the observed values from it.
+The report is the file ``plan/coverage.jsonl``. It has one line of canonical JSON for each *resource*, which is an
+object together with the mapping entry that produced it. Unchanged and skipped objects have no operation, so only this
+report lists them. Plan reviews and the ``blame`` command read the old values of fields from the report.
 
-The line of a resource without an action or a conflict is *unchanged*, and all others are *changed*. Unchanged lines
-grow with the inventory, and no write depends on them. So they are digested, but parsed only to be shown.
+A line is *unchanged* if its action is ``none`` and it has no conflict. Every other line is *changed*. A large inventory
+produces many unchanged lines, and no write depends on them. They are included in the file's digest, but are parsed only
+for display.
 
-The ledger stores the changed lines, except for the skipped objects that a pass marks as ``unstored``.
+The ledger stores only the changed lines. To save space, the planner can mark the line of a skipped object as
+``unstored``. The ledger counts such lines instead of storing them.
 """
 
 from __future__ import annotations
@@ -61,7 +64,7 @@ _OPERATION_ACTION: Mapping[CoverageAction, str] = {"create": "create", "update":
 _LINE_PREFIXES = {action: f'{{"action":"{action}"'.encode() for action in COVERAGE_ACTIONS}
 """The start of an encoded line. The key "action" sorts first, so lines can be told apart without decoding them."""
 _UNSTORED_SUFFIX = b',"unstored":true}\n'
-"""This key sorts last, so no value inside a line can pass for it."""
+"""This key sorts last, so no value inside a line can be mistaken for it."""
 
 IN_GRACE = "in_grace"
 """The key under which a manifest counts the unstored lines that have a due date."""
@@ -70,7 +73,7 @@ ConflictStatus = Literal["open", "overruled", "prevails", "forced", "chosen", "c
 OnConflict = Literal["skip", "fail"]
 
 DELETION = "the deletion"
-"""Stands in ``undone_edits`` for the whole object, if a create brings back what a person has deleted."""
+"""The entry in ``undone_edits`` for a create that restores an object which a person has deleted."""
 
 AFTER_RELEASE = "after_release"
 """The ``due_at`` of an object whose grace period has yet to start. It sorts after every date."""
@@ -103,7 +106,7 @@ class ConflictPeer(StrictModel):
 
 
 class FieldConflict(StrictModel):
-    """A source's value that differs from that of the field's owner. Peers are given by kind and identity.
+    """A source's value that differs from the owner's value. Peers are given by kind and identity.
 
     Attributes:
         status: ``open`` and ``overruled`` (by precedence or a person) leave the value out of the plan. ``prevails``
@@ -132,7 +135,7 @@ class FieldConflict(StrictModel):
 
     @property
     def disposition(self) -> Disposition:
-        """The word for a lost value. Only an open conflict needs somebody to settle it."""
+        """The disposition of a value that lost. Only an open conflict needs somebody to resolve it."""
         return "problem" if self.status == "open" else "left_alone"
 
     def locate(self, kind: str, identity: Mapping[str, Any]) -> tuple[str, Mapping[str, Any]]:
@@ -166,7 +169,7 @@ class SourceEdit(StrictModel):
         user: The name of the account in the source.
         time: The time in UTC by the source's clock, such as ``2027-01-05T09:00:00Z``.
         message: What the user gave as the reason, such as a ticket. It may be empty.
-        fields: The written fields to whose values it has led. Empty if it is about the whole object.
+        fields: The written fields whose values result from this edit. Empty if the edit is about the whole object.
     """
 
     user: str = Field(min_length=1, max_length=MAX_NAME_LENGTH)
@@ -178,11 +181,11 @@ class SourceEdit(StrictModel):
         return f"{self.format_user()}, {self.format_message()}" if self.message else self.format_user()
 
     def format_user(self) -> str:
-        """Return the user's name, in quotes if it could pass for more than a name."""
+        """Return the user's name, quoted if part of it could be mistaken for the surrounding text."""
         return escape_text(self.user) if _PLAIN_USER.fullmatch(self.user) else _quote_text(self.user)
 
     def format_message(self) -> str:
-        """Return the message in quotes that it cannot close, so that it cannot imitate another entry."""
+        """Return the message quoted and escaped, so that it cannot imitate another entry."""
         return _quote_text(self.message) if self.message else ""
 
 
@@ -252,15 +255,16 @@ class CoverageLine(StrictModel):
         client_id: The object's name in that document.
         filters: The filters of the mapping entry.
         reason: Why the resource was skipped, or a note for the reviewer.
-        disposition: Which of the four words describes a skipped resource. Plans up to release 0.5.0 have none.
+        disposition: Whether a skipped resource is held, rejected, a problem or left alone. Plans up to release 0.5.0
+            have none.
         needs: The targets of the changes without which this one cannot be applied. See ``changes.py``.
         blocker: What keeps the object from being deleted, if the skipped change is a delete.
         due_at: When a delete that waits for a grace period is due: ``2027-01-05T09:00:00Z``, or ``AFTER_RELEASE``.
         problem: The key of the problem for which the resource was skipped, if it was skipped for one.
-        hold: The rule or guard that holds this change. None if it waits only because it needs another held change.
+        hold: The rule or guard that holds this change. None if the change only depends on another held change.
         hidden_holds: The causes of a lower rank that hold it too. Only reviews read them. Plans of version 0.7.0 and
             earlier have none.
-        unstored: The ledger only counts this line. That is valid only if it :attr:`is_only_reported`.
+        unstored: Whether the ledger counts this line instead of storing it. This requires :attr:`is_only_reported`.
     """
 
     kind: str
@@ -342,7 +346,7 @@ class CoverageLine(StrictModel):
 
     @property
     def is_only_reported(self) -> bool:
-        """Whether the line is of a skipped object, and no check or decision reads it."""
+        """Whether the line describes a skipped object, and is not used by any check or decision."""
         if self.action != "skip" or self.disposition is None or self.hold is not None or self.due_at == AFTER_RELEASE:
             return False
         return all(conflict.is_lost for conflict in self.conflicts)

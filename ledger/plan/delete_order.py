@@ -1,6 +1,7 @@
-"""The order in which reviews and titles name deletes: what a person has retired comes first.
+"""Sort deletes for display in reviews and titles, so that the most important objects come first.
 
-A plan that closes a site deletes cables before devices, and the site almost last. A reviewer wants to read::
+A plan that closes a site deletes the cables before the devices, and deletes the site almost last. A reviewer needs to
+see the site first::
 
     - LocationSite 'ams'  with 1 LocationRack
     - DcimDevice 'pdu1'
@@ -8,12 +9,15 @@ A plan that closes a site deletes cables before devices, and the site almost las
     - BuiltinTag 'ams-legacy'
     - DcimCable '#1'
 
-The *weight* of a delete is the size of its cascade, plus the weights of the earlier deletes whose objects it lists.
-The rack lists its devices, so the site outweighs them. A tag does not list what is tagged, and stays light. Each kind
-goes by its heaviest delete, which keeps pdu1 beside sw1. Among equals, components such as ports come last, together
-with what only connects them.
+Each delete gets a *weight*, which starts as the number of objects that the delete removes. If these objects link to
+other objects that the plan deletes earlier, the weights of those earlier deletes are added. In the example, deleting
+the site also removes the rack, and the rack links to its devices. The site is therefore heavier than the devices. A tag
+has no links to the tagged objects, so its weight stays low.
 
-A review needs no destination. The schema speaks through the plan's cascades, links and order.
+Kinds are sorted by their heaviest delete, which keeps pdu1 next to sw1. If several kinds have the same weight,
+components such as ports come last. So do objects that link only to components, such as cables.
+
+The order is computed from the plan alone, so a review needs no connection to Infrahub.
 """
 
 from __future__ import annotations
@@ -46,7 +50,7 @@ def _weigh_kinds(deletes: Sequence[_Delete]) -> Counter[str]:
     for delete in sorted(deletes, key=lambda item: item.tier):
         weight = len(delete.cascade)
         for peer_id in _collect_peers(delete.cascade):
-            # A device also has a link to its site. The plan tells them apart, because it deletes the dependent first.
+            # A device also links to its site, but the site is deleted later and so adds no weight to the device.
             if peer_id in tiers and tiers[peer_id] < delete.tier:
                 weight += by_node[peer_id]
         by_node[delete.cascade[0].id] = weight

@@ -1,12 +1,15 @@
-"""What Infrahub derives from an object, and what therefore goes with it (ADR 0030).
+"""Identify the records that Infrahub generates for an object, which are deleted with that object (ADR 0030).
 
-When Infrahub renders the configuration of the device sw1, it stores an *artifact* whose ``object`` is sw1, and puts all
-that the template has read into a *query group*. When it runs a generator for sw1, it stores a *generator instance*.
-Nobody owns these, and they come and go in the background.
+When Infrahub renders the configuration of device sw1, it stores the result as an *artifact* that links to sw1. It also
+adds every object that the template read to a *query group*. When Infrahub runs a generator for sw1, it stores a
+*generator instance*. No source owns these records, and Infrahub creates and removes them in the background.
 
-The cascade of sw1 lists its artifacts and instances, so that the review and the ledger show them. Whatever judges or
-compares a cascade leaves them out, with :func:`omit_derived`. An artifact that is deleted while its object stays, for
-example with its definition, is an object like any other.
+The *cascade* of a delete lists all objects that the delete removes. The cascade of sw1 includes its artifacts and
+generator instances, so that they appear in the review and in the ledger. Code that checks or compares cascades first
+filters them out with :func:`omit_derived`.
+
+An artifact can also be deleted while its device remains, for example when the artifact's definition is deleted. In that
+case, the artifact is treated as an ordinary object.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ OBJECT_FIELD = "object"
 
 
 def find_derived(cascade: Sequence[RemovedObject]) -> set[str]:
-    """Return the ids of the members of a cascade that are derived from another member. The first is never one."""
+    """Return the ids of the cascade's members that are derived from another member, excluding the first member."""
     ordinary_ids = {item.id for index, item in enumerate(cascade) if index == 0 or item.kind not in DERIVED_KINDS}
     derived_ids = set()
     for item in cascade:

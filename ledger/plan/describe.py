@@ -55,7 +55,7 @@ class SecretFields:
         return self._is_password(kind, field) or looks_secret(field, value)
 
     def is_secret_identifier(self, kind: str, field: str, value: Any) -> bool:
-        """Return the same for a part of an identity. An object that is identified by its ``key`` keeps its name."""
+        """Return whether a part of an identity must be masked. An identifier is not masked for being named ``key``."""
         return self._is_password(kind, field) or (looks_secret(field, value) and not is_plain_key(field))
 
     def _is_password(self, kind: str, field: str) -> bool:
@@ -119,7 +119,7 @@ def format_name(identity: Mapping[str, Any], *, kind: str = "", secrets: SecretF
 
 
 def is_same_name(stated: Mapping[str, Any], found: Mapping[str, Any]) -> bool:
-    """Return whether a plan's name is the real one. Its source may put a parent in front, as in ``ams / sw1``."""
+    """Return whether the name in a plan matches the real name. The plan may prefix a parent, as in ``ams / sw1``."""
     stated_name, found_name = format_name(stated), format_name(found)
     return stated_name == found_name or stated_name.endswith(f" / {found_name}")
 
@@ -231,8 +231,8 @@ def format_field(kind: str, field: str, value: Any, *, secrets: SecretFields | N
 def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: SecretFields | None = None) -> list[str]:
     """Format values of a field that the reader must tell apart, such as the old and the new one.
 
-    A name leaves out field names and the kinds of peers, so different values can read the same. Those are shown as
-    JSON instead. Of two long values, the places where they differ are shown.
+    A name leaves out field names and the kinds of peers, so different values can look the same. Such values are shown
+    as JSON instead. For two long values, only the parts that differ are shown.
     """
     texts = [format_field(kind, field, value, secrets=secrets) for value in values]
     if len(values) == 2 and SENSITIVE not in texts and any(map(is_truncated, values)):
@@ -268,7 +268,7 @@ def mask_value(field: str, value: Any, *, kind: str = "", secrets: SecretFields 
 def mask_identity(
     identity: Mapping[str, Any], *, kind: str = "", secrets: SecretFields | None = None
 ) -> dict[str, Any]:
-    """Return an identity with the parts masked that its name does not show."""
+    """Return an identity with its secret parts masked, as they are in the object's name."""
     secrets = secrets or SecretFields()
     masked = {}
     for field, value in identity.items():
@@ -298,7 +298,7 @@ def mask_json(value: Any) -> Any:
 
 
 def list_nested_secrets(value: Any) -> list[Any]:
-    """Return what :func:`mask_json` hides of a value, apart from its peers. Equal values give the same order."""
+    """Return the secrets that :func:`mask_json` hides in a value, excluding peers, in a deterministic order."""
     secrets = []
     pending = [value]  # Source data can be nested too deeply for recursion.
     while pending:
@@ -315,7 +315,7 @@ def list_nested_secrets(value: Any) -> list[Any]:
 
 
 def _quote(name: str) -> str:
-    """Put a name in quotes that it cannot close."""
+    """Quote a name, so that a quotation mark inside the name cannot end the quotation."""
     if "'" not in name:
         return f"'{name}'"
     return json.dumps(name, ensure_ascii=False)

@@ -1,13 +1,12 @@
-"""The four words for a change that is not applied (ADR 0035).
+"""Define the four *dispositions*, which say why a change is not applied (ADR 0035).
 
-==============  ======================================================
-``held``        It waits for a person, or behind another change.
-``rejected``    A person said no.
-``problem``     It cannot be applied until somebody fixes something.
-``left_alone``  A setting, a rule or a person says not to touch it.
-==============  ======================================================
+* ``held``: The change waits for a person's decision, or for another change.
+* ``rejected``: A person has rejected the change.
+* ``problem``: The change cannot be applied until somebody fixes something.
+* ``left_alone``: A setting, a rule or a person says not to touch the object or value.
 
-The plan format has the single action ``skip`` for all four, so the stage that skips a change also records its word.
+The plan format uses the action ``skip`` in all four cases. To distinguish them, the planner records a disposition
+whenever it skips a change.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ DISPOSITIONS: tuple[Disposition, ...] = get_args(Disposition)
 
 
 def select_most_urgent(dispositions: Collection[Disposition]) -> Disposition | None:
-    """Return the word for an object whose fields differ for several reasons, or None if there is no reason."""
+    """Return the disposition that needs the most attention, or None if there are no dispositions."""
     return min(dispositions, key=DISPOSITIONS.index, default=None)
 
 
 def label_disposition(disposition: Disposition | None) -> str:
-    """Return the word that people are shown. The plans of release 0.5.0 and earlier record none."""
+    """Return the label of a disposition. Plans of release 0.5.0 and earlier record no dispositions."""
     if disposition is None:
         return "not applied"
     return disposition.replace("_", " ")
@@ -36,8 +35,8 @@ def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, witho
     """Return totals such as ``["1 rejected", "3 left alone (2 not in the source)"]``.
 
     Args:
-        skipped: The number of skipped objects for each word.
-        in_grace: How many of those that are left alone are in a grace period.
+        skipped: The number of skipped objects for each disposition.
+        in_grace: The number of objects that are left alone because they are in a grace period.
         without_row: The number of recorded deletes, whose objects are left alone too.
     """
     totals = []

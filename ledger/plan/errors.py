@@ -1,4 +1,7 @@
-"""The refusals of a plan. Each says what was checked, expected and found (G11)."""
+"""Define the errors that are raised when a plan is refused.
+
+Each error states what was checked, what was expected and what was found (G11).
+"""
 
 from __future__ import annotations
 
@@ -121,7 +124,7 @@ class StalePlanError(RefusalError):
 
 
 class OwnershipConflictError(RefusalError):
-    """The plan would overwrite, unlink, delete or duplicate something of another source."""
+    """The plan would overwrite, unlink, delete or duplicate data that belongs to another source."""
 
     exit_code = ExitCode.STALE
     remedy = Remedy.REPLAN

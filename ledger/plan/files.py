@@ -1,4 +1,8 @@
-"""The files of a run directory: their names, atomic writes and reads of untrusted paths."""
+"""Name, write and read the files in a run directory, where a plan is saved.
+
+A new plan's files are written atomically. Paths are validated before reading, because a path from a plan cannot be
+trusted.
+"""
 
 from __future__ import annotations
 

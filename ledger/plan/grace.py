@@ -1,7 +1,10 @@
-"""Due dates: how a plan and the status of a sync list the objects that are in their grace period (ADR 0030).
+"""Summarise the objects that are waiting to be deleted, for plan reviews and the status of a sync (ADR 0030).
 
-A plan has a ``skip`` line with a ``due_at`` for each of them. Three switches with their ports are 147 such lines, so
-people see a :class:`GraceSummary`, which has one group for each date and kind.
+When an object disappears from its source, a sync can wait for a *grace period* before deleting it. Meanwhile, the plan
+lists the object as skipped, and ``due_at`` says when the delete is due.
+
+Three switches with 48 ports each would already fill 147 lines. Users therefore see a :class:`GraceSummary`, which
+groups the objects by due date and kind.
 """
 
 from __future__ import annotations
@@ -30,7 +33,7 @@ def compute_due_date(released_at: datetime, seconds: int) -> datetime:
 
 
 def format_due_date(due_at: datetime) -> str:
-    """Return a date as ``CoverageLine.due_at`` has it."""
+    """Format a date for ``CoverageLine.due_at``."""
     return f"{due_at.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}"
 
 
@@ -39,10 +42,12 @@ class GraceGroup(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    due_at: AwareDatetime | None = Field(description="Null until the plan that releases them is applied or merged.")
+    due_at: AwareDatetime | None = Field(
+        description="When the deletes are due. Null until the plan that starts the grace period is applied or merged."
+    )
     kind: SafeText
     count: int
-    examples: tuple[SafeText, ...] = Field(description="The names of up to three of them.")
+    examples: tuple[SafeText, ...] = Field(description="The names of up to three objects in the group.")
 
     @property
     def names(self) -> str:
@@ -52,12 +57,15 @@ class GraceGroup(BaseModel):
 
 
 class GraceSummary(BaseModel):
-    """The dropped objects whose deletes wait for the end of a grace period."""
+    """The objects that have left their source, and whose deletes wait for the end of a grace period."""
 
     model_config = ConfigDict(frozen=True)
 
     count: int = 0
-    groups: tuple[GraceGroup, ...] = Field(default=(), description="The 20 groups that are due first, in that order.")
+    groups: tuple[GraceGroup, ...] = Field(
+        default=(),
+        description="The objects, grouped by due date and kind. Only the first 20 groups are listed, earliest first.",
+    )
 
     @property
     def next_due_at(self) -> datetime | None:
@@ -70,7 +78,7 @@ class GraceSummary(BaseModel):
         return self.count - sum(group.count for group in self.groups)
 
     def fill_dates(self, due_at: datetime) -> Self:
-        """Return a copy in which the groups without a date have this one."""
+        """Return a copy in which each group without a date is due at ``due_at``."""
         groups = [group.model_copy(update={"due_at": group.due_at or due_at}) for group in self.groups]
         groups.sort(key=lambda group: group.due_at or due_at)
         return self.model_copy(update={"groups": tuple(groups)})
@@ -82,7 +90,10 @@ class GraceSummary(BaseModel):
 
 
 def summarise_grace(lines: Iterable[CoverageLine]) -> GraceSummary:
-    """Group the lines that have a ``due_at``. On one date, rare kinds come first, and so devices before their ports."""
+    """Group the lines that have a ``due_at``.
+
+    For the same date, smaller groups come first, so devices are listed before their ports.
+    """
     names: dict[tuple[str, str], list[str]] = defaultdict(list)
     for line in lines:
         if line.due_at is not None:

@@ -1,7 +1,9 @@
-"""The three kinds of id in a plan. All are text, so only their types keep them apart.
+"""Define a separate type for each of the three ids in a plan, so that the type checker can tell them apart.
 
-An update of device sw1 has the operation id ``op_5e1f…`` and writes the node ``18a3…``, which is also its target. A
-create has no node yet, so its target is its operation id.
+* A *node id*, such as ``18a3…``, identifies an object in Infrahub.
+* An *operation id*, such as ``op_5e1f…``, identifies one create, update or delete.
+* A *target* identifies the whole change to one object. For an existing object, the target is the node id. A new object
+  has no node id yet, so its target is the id of the create operation.
 """
 
 from typing import NewType

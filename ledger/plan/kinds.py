@@ -1,7 +1,7 @@
-"""The kinds that the records of a plan name, and those records after a kind was renamed in the schema.
+"""List the kinds that a plan refers to, and update the plan's records after a kind is renamed in the schema.
 
-A record names its own kind and those of its peers. If ``LabHost`` becomes ``LabServer``, even the identity of a port
-changes::
+A record contains the kind of its own object and the kinds of the linked objects. Renaming ``LabHost`` to ``LabServer``
+therefore also changes how a host's port is identified::
 
     {"name": "eth0", "host": {"peer_kind": "LabHost", "identity": {"name": "h1"}}}
     {"name": "eth0", "host": {"peer_kind": "LabServer", "identity": {"name": "h1"}}}
@@ -99,7 +99,7 @@ class KindRenames:
         )
 
     def translate_operation(self, operation: PlannedOperation) -> PlannedOperation:
-        """Translate a stored operation. It keeps the id by which the log names it, so it is valid in no new plan."""
+        """Translate a stored operation. The result keeps its logged id, so it is not valid in a new plan."""
         if not self.names:
             return operation
         references = [self._translate_reference(reference) for reference in operation.relationships or ()]

@@ -1,4 +1,4 @@
-"""The manifest of a plan, ``plan/manifest.json``, with the format versions and checksums."""
+"""Define and parse ``plan/manifest.json``, which contains a plan's metadata, format version and checksums."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ class Lineage(StrictModel):
 
 
 class SourceRevision(StrictModel):
-    """How far a source had got at a destination. A plan is stale once this differs from the one that it records.
+    """A source's progress at a destination. A plan is stale once its recorded revision is out of date.
 
     Unlike the head of the log, it changes only when this source has an effect, so equal inputs give equal plans.
 
@@ -102,7 +102,8 @@ class SourceRevision(StrictModel):
             It adds up all runs of the plan, so a revision never recurs, even if the same plan is applied again.
         transfers: The number of times that claims were released or transferred from or to the source.
         last_merge: The position at which the last branch was merged on which the source had a run, or None.
-        merges: The number of such merges. Plans up to version 0.4.0 have it in place of ``last_merge``. It is 0 since.
+        merges: The number of such merges. Plans up to version 0.4.0 use it instead of ``last_merge``.
+            Later plans have 0.
     """
 
     last_plan: Sha256Hex | None = None
@@ -113,13 +114,15 @@ class SourceRevision(StrictModel):
 
 
 class ServerRecord(StrictModel):
-    """The server that a plan has read. The writer refuses the plan once that is replaced or restored (ADR 0047).
+    """The server that a plan was made against (ADR 0047).
+
+    The writer refuses the plan if the server has since been replaced or restored.
 
     Attributes:
         changes: How often the destination's server had been replaced or restored.
-        restore: The evidence of the last change, if that is a restore which the ledger did not know.
-        returned: The deleted nodes that a change has brought back. They get their owners back when the run starts.
-        is_repair: Applying the plan ends the hold that the last change has put on its source.
+        restore: The evidence for the last server change, if it is a restore that the ledger did not know about.
+        returned: The deleted nodes that a server change has brought back. They regain their owners when the run starts.
+        is_repair: Whether applying the plan ends the hold that the last server change put on the source.
     """
 
     deployment_id: SafeText | None = None
@@ -169,18 +172,20 @@ class PlanHeader(StrictModel):
         partial_updates: An identity field of an update changes only if the coverage report says so.
         prune: The objects that the plan was allowed to prune.
         prune_after: The sync's grace period in seconds. Other sources learn from it when its objects are due.
-        only: The kinds and objects to which the plan was narrowed. Such a *partial* plan is no baseline for later
-            ones, and says nothing about the state of the whole sync.
+        only: The kinds and objects to which the plan was narrowed. Such a *partial* plan is not a baseline for later
+            plans, and says nothing about the state of the whole sync.
         source_fingerprints: The fingerprints of the settings that decide which rows the source returns.
         on_drift: The manual edits that the source protects. Once the run starts, this binds the other sources too.
-        mapped_fields: The fields that the source sets on all its objects, by kind. One without a baseline is null.
+        mapped_fields: The fields that the source sets on all its objects, by kind. A field without a baseline is
+            expected to be null.
         row_set_attributes: The further attributes that it sets on the objects of one row set, by kind and row set.
             Plans up to version 0.9.0 do not record them.
         mapping_version: The digest of the sync's ``schema_mapping``. Plans up to version 0.5.0 do not record it.
-        is_mapping_changed: Whether the source's last applied plan has another one, or this plan takes over
-            waiting changes from a plan of which that was true.
+        is_mapping_changed: Whether the mapping has changed since the source's last applied plan. Also true if this plan
+            takes over waiting changes from a plan with a changed mapping.
         source_log_time: The time of the newest entry in the source's change log, before the rows were read.
-        is_split: The plan is the safe or the held one of two, so applying it does not bring the source in sync.
+        is_split: Whether the plan is only the safe part or the held part of a pass. Applying it alone does not bring
+            the source in sync.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
         waived: The holds that ``--allow-rowcount-drop`` has released in advance. The audit report lists them.

@@ -1,11 +1,11 @@
-"""The mask of :mod:`ledger.plan.describe`, applied to whole results and to texts that quote values (ADR 0094).
+"""Mask secrets in query results and error messages, using the rules in :mod:`ledger.plan.describe` (ADR 0094).
 
-A model that has values of fields is a :class:`Maskable`. A page, the API, the report and the feed each pass what they
-show through :func:`mask_result`, which finds those models at any depth.
+A model that contains field values inherits from :class:`Maskable`. Output for the dashboard, the API, the audit report
+and the change feed is masked through these models. :func:`mask_result` finds and masks them at any depth in a result.
 
-Infrahub quotes what it refuses: "Tulip-4471 must conform with the regex: '^x' at enable_pw". It also quotes the whole
-input as Python would print it, and cuts the middle out of a long value. :func:`mask_quotes` therefore looks for pieces
-of each spelling.
+Infrahub's error messages can quote a refused value: "Tulip-4471 must conform with the regex: '^x' at enable_pw". A
+message can also quote the whole input in Python syntax, or omit the middle of a long value. :func:`mask_quotes`
+therefore searches for fragments of each secret, in both plain and escaped form.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ from ledger.plan.describe import (
 T = TypeVar("T")
 
 _PIECE_LENGTH = 8
-"""So many characters of a secret count as a quote. A shorter secret must be a whole word."""
+"""The shortest fragment of a secret that is masked. A shorter secret is masked only as a whole word."""
 
 _MAX_TEXT_LENGTH = 200_000
 """The rest of a text is dropped, so that a huge response does not hold up the writer."""
@@ -47,7 +47,7 @@ _JSON_MEMBER = re.compile(rf'"([^"\\]+)": {_JSON_STRING.pattern}')
 
 
 class Maskable(View):
-    """A read model that has values of fields."""
+    """A read model that contains field values, which may be secret."""
 
     @abstractmethod
     def mask(self) -> Self:
@@ -120,7 +120,7 @@ def _mask_peer(field: str, kind: str, identity: Mapping[str, Any]) -> Any:
 
 
 def mask_quotes(text: str, fields: Iterable[tuple[str, Any]]) -> str:
-    """Return a text without the secrets among some values, each of which comes with the name of its field."""
+    """Mask the secrets that a text quotes. ``fields`` lists the candidates, as pairs of field name and value."""
     spellings: set[str] = set()
     for field, value in fields:
         if not has_peers(value):  # A peer is sent by its id.

@@ -1,9 +1,12 @@
-"""The operations of a plan, which are the lines of ``plan/operations.jsonl``.
+"""Define the operations of a plan. Each operation is one line of ``plan/operations.jsonl``.
 
-Validation is strict: nothing is coerced, and unknown keys are rejected. Values are converted to canonical form.
+Validation is strict: types are not coerced, and unknown keys are rejected. Values are converted to canonical JSON
+values.
 
-An *executed* delete has a cascade and removes objects. A *recorded* delete has none, and the writer skips it. A *step*
-is an additional update of an object that also has a *main* operation.
+There are two types of delete. An *executed* delete is sent to Infrahub, and its ``cascade`` lists the objects that it
+removes. A *recorded* delete is only reported: it has no ``cascade``, and the writer skips it.
+
+An object can need more than one write. It then has one *main* operation, and additional updates called *steps*.
 """
 
 from __future__ import annotations
@@ -356,7 +359,7 @@ class PlannedOperation(StrictModel):
         return canonical_json_bytes(self.record()) + b"\n"
 
     def select_peer_ids(self, recorded: Mapping[str, list[str]]) -> dict[str, list[str]]:
-        """Return those of an outcome's lists of node ids that have one id for each peer of a relationship, by field."""
+        """Return an outcome's recorded peer ids by field, but only the lists that have one id for each planned peer."""
         selected = {}
         for reference in self.relationships or ():
             node_ids = recorded.get(reference.field)
@@ -414,7 +417,7 @@ def get_step_values(step: PlannedOperation, main: PlannedOperation) -> dict[str,
     """Return the values of a step, without the identity fields that only name the object."""
     values = {}
     for name, value in sorted(step.field_values.items()):
-        # A peer in the identity can differ from that in ``main`` because the peer was renamed, which is no change.
+        # A peer in the identity can differ from the peer in ``main`` because it was renamed. That is not a change.
         only_names_object = name in step.identity and (is_reference(value) or value == main.identity.get(name))
         if not only_names_object:
             values[name] = value

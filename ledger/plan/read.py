@@ -78,7 +78,7 @@ _Record = TypeVar("_Record", PlannedOperation, CoverageLine, ClaimChange)
 
 
 class _Place(BaseModel):
-    """The part of a coverage line by which a review counts it."""
+    """The fields of a coverage line by which a review groups its counts."""
 
     kind: str
     tier: int
@@ -151,7 +151,10 @@ class PlanArtifact:
 
     @cached_property
     def unchanged(self) -> list[CoverageLine]:
-        """The unchanged lines of the coverage report. A malformed one is left out, as its author could have done."""
+        """The unchanged lines of the coverage report.
+
+        Malformed lines are skipped. This is safe, because the plan's author could have omitted them anyway.
+        """
         lines = []
         for line in filterfalse(is_changed, self.raw.iter_coverage()):
             with suppress(ValueError):
@@ -364,7 +367,7 @@ def _parse_line(model: type[_Record], line: bytes) -> _Record:
 
 
 def check_operations(operations: Sequence[PlannedOperation], format_version: int) -> list[Finding]:
-    """Return the findings about valid operations that do not form a plan of this format, in this order."""
+    """Check that individually valid operations, in the given order, form a valid plan of this format."""
     return [
         *_check_order(operations),
         *_check_unique_ids(operations),

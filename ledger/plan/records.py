@@ -1,4 +1,6 @@
-"""The values in decoded plan records: those that an operation writes, and those that its plan observed before.
+"""Extract the old and new field values from the JSON records of a plan.
+
+The old values were read from Infrahub during planning. The new values are the ones that an operation writes.
 
 Audits call these functions on records that may be corrupt, so malformed input gives an empty result, not an error.
 """

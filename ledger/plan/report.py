@@ -1,6 +1,9 @@
-"""What a pass reports besides its changes: its row counts, its problems, and the objects that ``--only`` names.
+"""Define the information that a sync reports in addition to its changes.
 
-A *problem* is a difference that cannot be applied until something changes. It is reported once per root cause.
+This includes row counts, problems, and the outcome for each object selected with ``--only``.
+
+A *problem* is something that prevents a change from being applied, such as an invalid value. Objects that have the same
+root cause are reported together as one problem.
 """
 
 from __future__ import annotations
@@ -34,16 +37,29 @@ class EndpointRows(BaseModel):
 class Problem(Finding):
     """A finding about all objects that have one root cause, such as an invalid value or a refused write.
 
-    The message is that of the first object.
+    The message describes the first affected object.
     """
 
-    key: str = Field(description="The same for the same cause in every pass. It is not derived from the message.")
+    key: str = Field(
+        description="An identifier of the problem's cause. It stays the same each time the sync runs, and does not"
+        " depend on the message."
+    )
     count: int = Field(default=1, description="The number of objects that have this problem.")
-    examples: list[SafeText] = Field(default_factory=list, description="Up to three of those objects.")
-    held_back: int = Field(default=0, description="The number of other objects that cannot be applied without them.")
-    unlinked: int = Field(default=0, description="The number of objects that are planned without an optional link.")
+    examples: list[SafeText] = Field(
+        default_factory=list, description="The names of up to three objects that have this problem."
+    )
+    held_back: int = Field(
+        default=0,
+        description="The number of other objects that cannot be applied because they depend on the affected objects.",
+    )
+    unlinked: int = Field(
+        default=0, description="The number of objects for which this problem prevents an optional link from being set."
+    )
     occurrences: tuple[Finding, ...] = Field(
-        default=(), exclude=True, repr=False, description="The finding about each object. It is never serialised."
+        default=(),
+        exclude=True,
+        repr=False,
+        description="The details of the problem for each affected object. This field is never serialised.",
     )
 
     @property
@@ -72,7 +88,7 @@ class Problem(Finding):
 
 
 def build_conflict_key(kind: str, field: str, owner: str) -> str:
-    """Return the key of the problem that has a source's open conflicts with one owner of a field."""
+    """Return the key of the problem that groups a source's open conflicts with one owner of a field."""
     return f"PlanningError:{kind}:{field} owned by {owner}"
 
 
@@ -80,20 +96,24 @@ LossCause = Literal["filled", "outgrown", "first_row"]
 
 
 class UnmappedColumn(BaseModel):
-    """A column of the source, or a whole table, with values that the mapping does not deliver. It quotes no value."""
+    """A source column or table that has values which the mapping does not sync. The values are not included."""
 
     model_config = ConfigDict(frozen=True)
 
     table: SafeText = Field(description="The endpoint or file.")
-    name: SafeText = Field(default="", description="Empty for a whole table.")
+    name: SafeText = Field(default="", description="The name of the column. Empty if the whole table is unmapped.")
     cause: LossCause = Field(
-        description="`filled`: the column has no field. `outgrown`: a value does not fit its field."
-        " `first_row`: the table has no entry."
+        description="Why the values are not synced. `filled`: the column has values, but is not mapped to a field."
+        " `outgrown`: a value does not fit its field. `first_row`: the table has rows, but no mapping"
+        " entry."
     )
 
 
 def format_update_command(config_file: str, branch: str) -> str:
-    """Return the ``init --update`` for a sync. Without its branch, that would advise to change the default one."""
+    """Return the ``init --update`` command for a sync.
+
+    The command names the sync's branch. Otherwise its advice would be to change the default branch.
+    """
     command = ["apply-ledger", "init", "--update", "--config-file", config_file]
     if branch != DEFAULT_BRANCH:
         command += ["--branch", branch]
@@ -101,11 +121,11 @@ def format_update_command(config_file: str, branch: str) -> str:
 
 
 class UnmappedValues(BaseModel):
-    """What the source has gained since `init` wrote its mapping, and `init --update` would map."""
+    """The data that has appeared in the source since `init` wrote the mapping. `init --update` would map it."""
 
     model_config = ConfigDict(frozen=True)
 
-    config_file: SafeText = Field(description="The file to update, on the host that has made the plan.")
+    config_file: SafeText = Field(description="The configuration file to update, on the host that made the plan.")
     columns: tuple[UnmappedColumn, ...] = ()
 
 
@@ -114,22 +134,53 @@ class Omissions(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    skipped_writes: int = Field(default=0, description="The objects whose write is not applied, unless they are kept.")
+    skipped_writes: int = Field(
+        default=0,
+        description="The number of objects whose write is skipped. Objects that a person chose to keep are not"
+        " counted.",
+    )
     rejections: dict[str, int] = Field(
         default_factory=dict,
-        description="For each rejected run, how many of its changes the source still asks for, except kept objects.",
+        description="The number of rejected changes that the source still asks for, by run ID. Rejected deletes that"
+        " are counted in `kept_objects` are excluded.",
     )
-    kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
-    kept_objects: int = Field(default=0, description="The dropped objects that a person has kept, with their cascades.")
-    kept_by_run: dict[str, int] = Field(default={}, description="How many of `kept_objects` each rejected run keeps.")
-    adopted_objects: int = Field(default=0, description="The dropped objects that pruning leaves, as they are adopted.")
-    unclaimed: int = Field(default=0, description="The objects that no source claims, unless the plan lists them.")
-    orphans: int = Field(default=0, description="The objects that the source dropped earlier, unless they are listed.")
-    unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
+    kept_edits: int = Field(
+        default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
+    )
+    kept_objects: int = Field(
+        default=0,
+        description="The number of objects that have left the source, but that a person chose to keep. It includes the"
+        " objects that would have been deleted with them.",
+    )
+    kept_by_run: dict[str, int] = Field(
+        default={}, description="The `kept_objects` count, broken down by the ID of the rejected run."
+    )
+    adopted_objects: int = Field(
+        default=0,
+        description="The number of objects that have left the source, but are not deleted because they existed in"
+        " Infrahub before the source first synced them.",
+    )
+    unclaimed: int = Field(
+        default=0,
+        description="The number of objects in Infrahub that belong to no source. Objects that the plan lists"
+        " individually are not counted.",
+    )
+    orphans: int = Field(
+        default=0,
+        description="The number of objects that left the source earlier and are still in Infrahub. Objects that the"
+        " plan lists individually are not counted.",
+    )
+    unmatched_rows: int = Field(
+        default=0, description="The number of `update_only` rows that match no object in Infrahub."
+    )
     has_unselected: bool = Field(default=False, description="Whether `--only` leaves out changes or problems.")
-    grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
+    grace: GraceSummary = Field(
+        default=GraceSummary(), description="The objects whose deletes wait for the `prune_after` grace period to end."
+    )
     unmapped: UnmappedValues | None = Field(
-        default=None, description="Null if no mapping was compared with its source."
+        default=None,
+        description="The source data that the mapping does not sync. Null if the mapping was not compared with the"
+        " source.",
     )
 
 

@@ -1,7 +1,7 @@
-"""Loading a saved plan for review, from its files alone.
+"""Load a saved plan for review, using only the plan's files.
 
-A review verifies the files as an apply does. If the plan fails verification but can be parsed, it is still returned,
-with the failures in ``problems``.
+The files are verified in the same way as when the plan is applied. A plan that fails verification is still returned if
+it can be parsed. Its ``problems`` attribute then lists the failures.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class Resource:
 
     @property
     def hold(self) -> HoldCause | None:
-        """The rule or guard that holds this change. In a held plan, a change without one needs another that is held."""
+        """The rule or guard that holds this change. In a held plan, None means that it depends on a held change."""
         return self.line.hold if self.line else None
 
     @property
@@ -176,7 +176,7 @@ class Resource:
 
     @property
     def disposition(self) -> Disposition | None:
-        """The word for an object that the plan skips, or whose delete it only records."""
+        """The disposition of an object that the plan skips, or whose delete is only recorded."""
         if self.recorded_delete is not None:
             return "left_alone"
         return self.line.disposition if self.line else None

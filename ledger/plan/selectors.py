@@ -1,14 +1,16 @@
-"""The forms in which a person names an object, in every command. These are all the same interface::
+"""Parse the arguments with which a user selects an object in any command.
 
-    "sw1 / eth0"                        its name, in any case
-    eth0                                the last parts of its name
-    InterfacePhysical "sw1 / eth0"      with its kind, as two arguments or as one
-    "InterfacePhysical 'sw1 / eth0'"    as the commands print it
-    name=eth0 device=sw1                fields of its identity, as several arguments or as one
-    18a3f0c2-...                        its node id
+All of these forms select the same interface::
 
-:func:`parse_selector` reads them. :class:`ObjectIndex` then searches a plan or a list of conflicts, and
-``ledger.audit.lookup`` searches the ledger, which also knows former names and values.
+    "sw1 / eth0"                        the name, in upper or lower case
+    eth0                                the last part or parts of the name
+    InterfacePhysical "sw1 / eth0"      the kind and the name, as one or two arguments
+    "InterfacePhysical 'sw1 / eth0'"    the form that the commands print
+    name=eth0 device=sw1                the identifying fields, as one or several arguments
+    18a3f0c2-...                        the node id
+
+:func:`parse_selector` parses these forms. :class:`ObjectIndex` then finds the object in a plan or in a list of
+conflicts. To search the ledger instead, use ``ledger.audit.lookup``, which also matches former names and field values.
 """
 
 from __future__ import annotations
@@ -66,9 +68,10 @@ class ObjectSelector:
         return self.name or json.dumps(canonical_identity(self.identity, kind=""), ensure_ascii=False)
 
     def list_readings(self) -> list[ObjectSelector]:
-        """Return this selector, and then what it means if its name is several terms, such as ``DcimDevice sw1``.
+        """Return this selector, followed by any reading of its name as several terms, such as ``DcimDevice sw1``.
 
-        Names can contain spaces, so only the objects can tell which reading is meant. The first that fits counts.
+        Names can contain spaces, so both readings are possible. The caller uses the first reading that matches an
+        object.
         """
         first_word, _, rest = self.name.partition(" ")
         has_kind = bool(rest and _KIND.fullmatch(first_word)) and self.kind in (None, first_word)
@@ -122,7 +125,7 @@ def _split_terms(text: str) -> list[str]:
 
 
 def join_terms(arguments: Sequence[str], kinds: Container[str]) -> list[str]:
-    """Return one term for each object in a list of arguments. A kind, and a run of pairs, belong to one object."""
+    """Return one term for each object in the arguments. A kind and consecutive pairs belong to one object."""
     groups: list[list[str]] = []
     for argument in arguments:
         last = groups[-1] if groups else []
@@ -154,7 +157,7 @@ def _parse_pairs(pairs: Sequence[str]) -> dict[str, Any]:
     for pair in pairs:
         path, equals, text = pair.partition("=")
         if not equals or not path or path in identity:
-            raise _build_usage_error(f"'{escape_name(pair)}' is not a new FIELD=VALUE pair.")
+            raise _build_usage_error(f"'{escape_name(pair)}' is not a FIELD=VALUE pair, or repeats a field.")
         value = _parse_json(text)
         identity[path] = value if is_reference(value) else text
     _require_storable(identity)
@@ -186,7 +189,7 @@ def _build_usage_error(message: str) -> UsageError:
 
 
 def match_name(name: str, candidates: Sequence[_NamedT]) -> list[_NamedT]:
-    """Return the candidates that have this name, or else those whose name ends so. The exact case is preferred."""
+    """Return the candidates with this name, or else those whose name ends with it. The exact case is preferred."""
     folded = name.casefold()
     exact = [item for item in candidates if item.name == name]
     other_case = [item for item in candidates if item.name.casefold() == folded]
@@ -249,7 +252,7 @@ class ObjectIndex(Generic[T]):
             self._by_id[str(known_id)].append(entry)
 
     def find(self, term: str) -> list[T]:
-        """Return the items of all objects that a term fits. The caller decides whether several are too many."""
+        """Return the items of all objects that match a term. The caller decides whether several matches are allowed."""
         try:
             selector = parse_selector([term])
         except UsageError:
@@ -260,7 +263,7 @@ class ObjectIndex(Generic[T]):
         return []
 
     def with_close_match(self, term: str) -> str:
-        """Return a term that fits nothing, with the suggestion of a similar name."""
+        """Return an unmatched term, followed by the suggestion of a similar name."""
         names = set()
         for entry in self._entries:
             names.update([entry.name, f"{entry.kind} {entry.name}"])

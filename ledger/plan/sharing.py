@@ -1,9 +1,11 @@
-"""Sharing the equal parts of parsed records, which more than halves the memory of a plan.
+"""Deduplicate equal values in a parsed plan, which more than halves the plan's memory use.
 
-The identity of an interface contains that of its device, and that contains the identity of a site. The operations of 48
-interfaces thus have 48 equal copies of both, with their own copies of each field name. A pool keeps one of each.
+An interface is identified by its name and its device, and the device may be identified by its name and its site. The
+operations for 48 interfaces therefore contain 48 copies of the same device and site, and of every field name.
+:class:`ValuePool` replaces these copies with references to one shared value.
 
-Records are frozen, and nobody may change their lists and dictionaries either.
+Sharing is safe only if the values never change. Records are frozen, and callers must not modify the lists and
+dictionaries inside them.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ class ValuePool:
         self._known: dict[Hashable, Any] = {}
 
     def share_fields(self, record: StrictModel) -> None:
-        """Replace each value of a new record by an earlier one that is equal, in types and order too."""
+        """Replace each value of a new record with an equal earlier value. Types and order must match too."""
         fields = vars(record)
         for name, value in fields.items():
             fields[name] = self._share(value)

@@ -1,11 +1,14 @@
-"""Parquet snapshots of the source and the destination, and the digest that binds one to its plan.
+"""Write and verify snapshots, which are Parquet files of the data read from the source and from Infrahub.
 
-Each column has one type. Nested and mixed values are stored as canonical JSON. Absent and null values are both stored
-as null.
+Each column has one type. Nested values and values of mixed types are stored as canonical JSON. A missing value is
+stored as null.
 
-The digest is the SHA-256 of the canonical rows in file order, joined by line feeds. ``_extract_ts`` is excluded because
-it differs between runs. ``SnapshotWriter`` digests the rows that it is given, and verification digests those in the
-file, so a plan whose snapshot lost a value is never applied.
+A plan records the digest of each source snapshot. The digest is the SHA-256 of the rows in file order, encoded as
+canonical JSON and joined by line feeds. The timestamp column ``_extract_ts`` is excluded because it differs between
+runs.
+
+``SnapshotWriter`` computes the digest from the rows in memory, whereas verification computes it from the file. If a
+value was lost on the way to the file, the digests differ and the plan is not applied.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ _OBJECT_BYTES = 64
 
 
 class ColumnType(Enum):
-    """The type of a snapshot column, with that of its values. ``JSON`` takes any, and stores them as canonical JSON."""
+    """A column type, mapped to the Python type of its values. ``JSON`` stores any value as canonical JSON."""
 
     TEXT = str
     INTEGER = int
@@ -139,7 +142,7 @@ class TableWriter:
         return invalid_fields
 
     def write(self, source_id: str, row: Mapping[str, Any]) -> None:
-        """Add a row of canonical values without misfits. ``source_id`` is its id in the system that it came from."""
+        """Add a row of canonical values that fit their columns. ``source_id`` is the row's id in its own system."""
         stored = {**self._nulls, **row, SOURCE_ID_COLUMN: source_id, TOMBSTONE_COLUMN: False}
         for name in self._json_columns:
             if stored[name] is not None:

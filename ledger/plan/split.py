@@ -1,7 +1,9 @@
-"""Dividing a plan between its changes.
+"""Split a plan in two, or skip some of its changes, without breaking dependencies.
 
-The planner records which other changes each one needs, so a plan can be divided later without its source or its
-destination. If the create of a device is held or skipped, so are those of its interfaces.
+For example, if a new device is held for approval or skipped, its new interfaces must be held or skipped too.
+
+The planner records the dependencies of each change. A plan can therefore be split later without reading the source or
+Infrahub again.
 """
 
 from __future__ import annotations
@@ -24,7 +26,7 @@ _Vertex = TypeVar("_Vertex")
 
 
 def find_dependents(changes: Iterable[Change], targets: Iterable[TargetId]) -> dict[TargetId, TargetId]:
-    """Return the other changes that need any of ``targets``, directly or not, each with the target that it needs."""
+    """Return the direct and indirect dependents of ``targets``, each mapped to the target that it depends on."""
     origins = {target: target for target in sorted(targets)}
     if not origins:
         return {}
@@ -44,12 +46,12 @@ def find_dependents(changes: Iterable[Change], targets: Iterable[TargetId]) -> d
 
 
 def find_prerequisites(changes: Iterable[Change], targets: Iterable[TargetId]) -> set[TargetId]:
-    """Return ``targets`` with the changes that they need, directly or not."""
+    """Return ``targets`` with their direct and indirect prerequisites."""
     return find_reachable({change.target: change.needs for change in changes}, targets)
 
 
 def find_held(changes: Sequence[Change]) -> set[TargetId]:
-    """Return the changes that have a hold, and those that need them."""
+    """Return the changes that have a hold, and their dependents."""
     targets = {change.target for change in changes if change.holds}
     return targets.union(find_dependents(changes, targets))
 
@@ -82,21 +84,21 @@ def split_plan(content: PlanContent, targets: Set[TargetId]) -> tuple[PlanConten
 
 
 def split_at_holds(content: PlanContent) -> tuple[PlanContent, PlanContent]:
-    """Return the safe changes, and the held ones with those that need them."""
+    """Return the safe changes, and the held changes with their dependents."""
     return split_plan(content, find_held(content.changes))
 
 
 def skip_with_dependents(
     content: PlanContent, reasons: Mapping[TargetId, str], disposition: Disposition
 ) -> PlanContent:
-    """Return a plan that skips some changes, each for its reason, and the changes that need them."""
+    """Return a plan that skips some changes for the given reasons, and also skips their dependents."""
     if not reasons:
         return content
     return skip_changes(content, explain_dependents(content, reasons), disposition)
 
 
 def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
-    """Return the reasons for skipping some changes, with a reason for each change that needs them."""
+    """Return the reasons for skipping some changes, adding a reason for each of their dependents."""
     names = {}
     for change in content.changes:
         if change.target in reasons and change.operation_line is not None:
@@ -124,10 +126,10 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
 
 
 def drop_unwritten_links(content: PlanContent, kept: Sequence[Change]) -> list[Change]:
-    """Return the ``kept`` changes of a plan, whose new objects claim no link that only its other changes would write.
+    """Return the ``kept`` changes, without the new objects' claims on links that only omitted changes would write.
 
-    A new port does not need its cable. To claim the link all the same would make its absence look like a manual edit.
-    The source's first pass after the cable's write claims it.
+    A new port does not depend on its cable, so the cable can be left out. If the port still claimed the link, the
+    missing link would look like a manual edit. The source claims the link in its first pass after the cable is written.
     """
     left_out = content.written_targets.difference(change.target for change in kept)
     changes = []
@@ -153,11 +155,11 @@ def _update_cascades(changes: Sequence[Change], earlier: Sequence[Change]) -> Se
     if not any(change.cascade for change in changes):
         return changes
     deleted = {item.id for change in earlier for item in change.cascade}
-    unlinked: dict[str, set[TargetId]] = defaultdict(set)  # The objects that let go of each node.
+    unlinked: dict[str, set[TargetId]] = defaultdict(set)  # The objects that unlink from each node.
     for change in earlier:
         if change.line is None:
             continue
-        # These are the old peers of the changed relationships. The write lets go of any that is deleted afterwards.
+        # These are the old peers of the changed relationships. The write unlinks any peer that is deleted afterwards.
         for peer_id in chain.from_iterable(change.line.peer_ids.values()):
             unlinked[peer_id].add(change.target)
 

@@ -1,7 +1,7 @@
-"""The ``plan.parquet`` table, with one row per operation, for ad-hoc queries.
+"""Write ``plan.parquet``, a table with one row per operation, for ad-hoc queries.
 
-It is derived from the plan and never used to apply it. The columns match those of infrahub-sync, and the ones that it
-reserves are empty.
+The table is derived from the plan, and is not used when the plan is applied. It has the same columns as the table that
+infrahub-sync writes. The columns that infrahub-sync only reserves are left empty.
 """
 
 from __future__ import annotations

@@ -1,7 +1,10 @@
-"""A trial read of untrusted snapshots, in a child process with limited memory and time.
+"""Test a plan's untrusted Parquet snapshots by reading them in a child process with memory and time limits.
 
-The limits in ``snapshots`` rely on a file's metadata. If that understates a size, the data expands before it is
-counted, and a file of 50 KB can take gigabytes. One that has passed here takes no more when it is read again.
+The size checks in the ``snapshots`` module rely on a file's metadata. If the metadata understates a size, the data is
+decompressed before its real size can be checked. A file of 50 KB could then use gigabytes of memory.
+
+A file that passes this test is safe to read in the main process, because a second read needs no more memory than the
+first.
 """
 
 from __future__ import annotations
@@ -39,11 +42,11 @@ def try_reading_snapshots(paths: Sequence[Path]) -> None:
             check=False,
         )
     except subprocess.TimeoutExpired:
-        found = "Reading them takes longer."
+        found = "Reading the snapshots timed out."
     else:
         if child.returncode == 0:
             return
-        found = child.stdout.strip() or f"The process that read them ended with status {child.returncode}."
+        found = child.stdout.strip() or f"The process that read the snapshots ended with status {child.returncode}."
     raise InvalidPlanError(
         f"The snapshots of the plan are not {expected}.", checked="the source snapshots", expected=expected, found=found
     )

@@ -1,7 +1,9 @@
-"""Validation of operations against a schema: keys, values, secrets and collisions.
+"""Validate a plan's operations against Infrahub's schema.
 
-It runs during planning and again before the first write, because the schema may have changed or another tool may have
-written the plan. Errors are returned rather than raised, so that one attempt reports all of them (G11).
+The checks find incomplete keys, duplicate keys, invalid values, and passwords, which a plan must not contain.
+
+Validation runs during planning. It runs again before the first write, because the schema may have changed or another
+tool may have written the plan. Errors are returned rather than raised, so that one attempt reports all of them (G11).
 """
 
 from __future__ import annotations
@@ -182,7 +184,7 @@ class _Subject:
 
     @property
     def kind(self) -> Kind:
-        """The definition of the operation's kind. Only that of a recorded delete can be missing."""
+        """The definition of the operation's kind. It can be missing only for a recorded delete."""
         return self.schema.kinds[self.operation.kind]
 
     @property

@@ -1,4 +1,4 @@
-"""Attribute values: the form in which Infrahub stores them, and whether it accepts them, as of version 1.11.9."""
+"""Normalise, compare and validate attribute values, based on the behaviour of Infrahub 1.11.9."""
 
 from __future__ import annotations
 
@@ -102,7 +102,7 @@ def is_blank(value: Any) -> bool:
 
 
 def convert_blank(attribute: Attribute, value: Any) -> Any:
-    """Return null for a source's blank text, unless the attribute is mandatory text, which accepts only the blank."""
+    """Convert a source's blank text to null, except for mandatory text that accepts the blank but not null."""
     if value is None or not is_blank(value):
         return value
     is_mandatory_text = not attribute.optional and attribute.traits.type is ValueType.TEXT
@@ -122,7 +122,7 @@ _INSTANT = re.compile(r"(\d{4}-\d\d-\d\d[T ]\d\d:\d\d)(?:(:\d\d)(?:[.,](\d+))?)?
 
 
 def same_value(attribute: Attribute, left: Any, right: Any) -> bool:
-    """Return whether two values in normal form are equal. All blanks are."""
+    """Return whether two values in normal form are equal. All blank values are equal to each other."""
     return same_bytes(left, right) or (is_blank(left) and is_blank(right)) or same_instant(attribute, left, right)
 
 

@@ -1,7 +1,9 @@
-"""Verification that a plan is unmodified and belongs to its run, configuration and snapshots.
+"""Verify that a plan is unmodified, and that it matches its run, its configuration and its source snapshots.
 
-All checks use the bytes of one :class:`RawPlanArtifact`. Only the snapshots are read from disk. None of these checks
-can be overridden. The check of the destination binding can be, so it is left to the writer.
+All checks use the bytes already loaded into one :class:`RawPlanArtifact`. Only the snapshots are read from disk.
+
+None of these checks can be overridden. The plan's destination URL and branch are checked separately by the writer,
+because a user can override that check.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ from ledger.plan.read import PlanArtifact, RawPlanArtifact, check_line_count, pa
 class VerificationFailure(Finding):
     """The finding of one failed check of a plan. Its ``code`` is the name of the check, such as ``plan_checksum``."""
 
-    run_id: str = Field(exclude=True, description="The refused run. It is never serialised.")
+    run_id: str = Field(exclude=True, description="The ID of the refused run. This field is never serialised.")
 
 
 def check_plan(
@@ -114,7 +116,7 @@ def verify_plan(
 def _check_files(raw: RawPlanArtifact, run_id: str, config_version: str | None) -> dict[str, Iterable[Finding]]:
     """Return the findings by the name of their check.
 
-    The checks read the decoded manifest and not its model, so that one invalid field hides no other failure.
+    The checks read the decoded manifest and not its model, so that one invalid field does not hide other failures.
     """
     try:
         document = decode_manifest(raw.manifest_bytes)

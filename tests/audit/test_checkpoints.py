@@ -214,7 +214,7 @@ async def test_empty_log_is_not_signed(copy: Ledger, keys: KeyFolder, tmp_path: 
     [
         (TRUNCATE, "does not match the earlier checkpoint"),
         ([EDIT_LAST_COMMIT], "chain is broken"),
-        (["delete from ledger.event where run_id = 'later'"], "not the binding's head"),
+        (["delete from ledger.event where run_id = 'later'"], "does not match the recorded end"),
         (["update ledger.event set body = '{}' where kind = 'checkpoint.published'"], "malformed"),
     ],
     ids=["truncated", "edited", "last event removed", "checkpoint edited"],

@@ -74,7 +74,7 @@ async def test_run_merged_from_a_branch_without_the_approval_rule_is_an_exceptio
 
     report = await read_sections(lab, ChangeFilter(start=3))
     assert re.search(f"{run.run_id} .* {staging.pipeline.branch} .* was never instead of always$", report["weaker"])
-    assert "They did not all apply to 1 merged run" in report["rules"]
+    assert "These rules did not all apply to 1 merged run" in report["rules"]
     assert "weaker" not in await read_sections(lab, ChangeFilter(start=len(lab.pipeline.log)))
 
 

@@ -495,5 +495,5 @@ async def test_verify_reports_peers_that_the_plan_does_not_have(
     await network.load("ports", {"Port": {"eth9": {"host": "sw1"}}})
 
     [problem] = (await verify_binding(network.ledger, network.pipeline.binding)).problems
-    assert "other peers than the plan" in problem.message
+    assert "linked objects in this event do not match the plan" in problem.message
     assert (await network.blame(network.find("eth9").id, "host")).peer_ids == [host_id]

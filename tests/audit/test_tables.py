@@ -199,7 +199,7 @@ async def test_tables_that_were_emptied_with_their_cursor_fail(copy_dsns: dict[s
     if excuse == "migration":
         await edit(copy_dsns, "update ledger.schema_migration set applied_at = now()")
     report = await verify_as_reader(copy_dsns)
-    assert ("no writer is at work" in list_messages(report), report.is_intact) == (not excuse, bool(excuse))
+    assert ("no writer is running" in list_messages(report), report.is_intact) == (not excuse, bool(excuse))
     assert report.tables_lag == report.head_position
 
 

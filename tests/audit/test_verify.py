@@ -273,7 +273,7 @@ def test_checkpoint_left_in_a_rewritten_log_reveals_the_rewrite(log: Log, keys: 
     [
         ("run-create", "plan.committed", 0, Check.EVENTS, "is not committed"),
         ("run-create", "run.started", 0, Check.EVENTS, "is not started"),
-        ("run-update", "run.interrupted", 0, Check.EVENTS, "It is run.resumed, but run run-update is running"),
+        ("run-update", "run.interrupted", 0, Check.EVENTS, "The event is run.resumed, but run run-update is running"),
         ("run-update", "run.resumed", 0, Check.EVENTS, "is ended"),
         ("run-create", "operation.applied", 1, Check.OUTCOMES, "should be attempt 1 at"),
         ("run-create", "operation.applied", 2, Check.OUTCOMES, "after only 2 of 3 operations"),
@@ -392,7 +392,7 @@ def test_each_run_is_judged_by_the_policy_of_its_time(log: Log, policy: Approval
         ("plan.approved", "grace", "0" * 64, False, "the approval is for another plan"),
         ("plan.approved", "ada", CREATED.checksum, False, "its committer approved it"),
         ("plan.approved", "Ada", CREATED.checksum, False, "its committer approved it"),
-        ("plan.approved", "cy", CREATED.checksum, False, "the person who chose one of its values approved it"),
+        ("plan.approved", "cy", CREATED.checksum, False, "the approver also chose one of the plan's values"),
     ],
     ids=[
         "approved",
