@@ -1,4 +1,9 @@
-"""The commands that start and control runs: ``commit``, ``apply``, ``resume``, ``stop`` and the decisions."""
+"""The commands that start and control runs. A run is the execution of one plan.
+
+- ``commit`` queues a plan for the writer. ``apply`` also waits for the result.
+- ``stop`` halts a run, and ``resume`` continues an unfinished run.
+- ``approve`` and ``reject`` record a person's decision about a plan that is waiting for approval.
+"""
 
 from __future__ import annotations
 
@@ -53,41 +58,51 @@ from ledger.core.text import format_count, shorten_text
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from ledger.lifecycle.approvals import Approval, Decision
 
-_AS_COMMITTED = "See `apply`. Default: as committed."
+_AS_COMMITTED = "See `apply --help`. Default: the value that the plan was committed with."
 
 OnUnknown = Literal["stop", "converge"]
 OnCrash = Literal["resume", "stop"]
 
 ChecksumOption = Annotated[
     str | None,
-    typer.Option("--expected-checksum", metavar="CHECKSUM", help="Checksum of the reviewed plan, from `show`."),
+    typer.Option(
+        "--expected-checksum",
+        metavar="CHECKSUM",
+        help="The checksum of the plan that you reviewed. `show` prints the checksum.",
+    ),
 ]
 WaitOption = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait for the result, as `apply` does.")]
 OnUnknownOption = Annotated[
     OnUnknown,
     typer.Option(
         "--on-unknown",
-        help="If it is unclear whether an operation was written: stop, or send it again.",
+        help="What to do if Infrahub may or may not have saved a write. `stop` stops the run, and `converge` sends "
+        "the write again.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]
 OnCrashOption = Annotated[
     OnCrash,
     typer.Option(
-        "--on-crash", help="If the writer dies during the run: resume it, or stop it.", rich_help_panel=APPLYING_SECTION
+        "--on-crash",
+        help="Whether to resume or stop the run after the writer process crashes.",
+        rich_help_panel=APPLYING_SECTION,
     ),
 ]
 FreshnessOption = Annotated[
     FreshnessMode | None,
     typer.Option(
         "--freshness",
-        help="Whether to check that the plan's objects are unchanged. Default: objects.",
+        help="With `objects` (the default), check that the plan's objects have not changed since planning. With "
+        "`none`, skip this check.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]
 AllowDeletesOption = Annotated[
     bool,
-    typer.Option("--allow-deletes", help="Accept a plan that deletes objects. It adds no deletes to the plan."),
+    typer.Option(
+        "--allow-deletes", help="Allow a plan that deletes objects. This option does not add deletes to the plan."
+    ),
 ]
 
 
@@ -101,7 +116,7 @@ def _build_policy(
         bool,
         typer.Option(
             "--allow-stale",
-            help="Apply even if this source has since applied a newer plan.",
+            help="Apply the plan even if a newer plan from the same source has already been applied.",
             rich_help_panel=APPLYING_SECTION,
         ),
     ] = False,
@@ -109,7 +124,7 @@ def _build_policy(
         bool,
         typer.Option(
             "--allow-destination-change",
-            help="Apply even if the plan was made for another destination.",
+            help="Apply the plan even if it was made for a different Infrahub server or branch.",
             rich_help_panel=APPLYING_SECTION,
         ),
     ] = False,
@@ -168,7 +183,7 @@ def _build_target(
         typer.Option(
             "--url",
             metavar="URL",
-            help="Destination to write to. Default: INFRAHUB_ADDRESS, then the plan's.",
+            help="The Infrahub server to write to. Default: INFRAHUB_ADDRESS if set, otherwise the URL in the plan.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,
@@ -177,7 +192,7 @@ def _build_target(
         typer.Option(
             "--branch",
             metavar="BRANCH",
-            help="Branch to write to. Default: the plan's.",
+            help="The Infrahub branch to write to. Default: the branch in the plan.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,
@@ -203,7 +218,7 @@ def commit(
     target: TargetOptions,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Queue a reviewed plan without waiting. The destination's writer applies queued plans one at a time.
+    """Queue a reviewed plan without waiting for the result. The writer applies queued plans one at a time.
 
     A script must pass --expected-checksum.
     """
@@ -232,7 +247,7 @@ def apply(
         typer.Option(
             "--run-id",
             metavar="RUN_ID",
-            help="Like RUN, but the checksum is optional.",
+            help="The ID of the run, as an alternative to RUN. With this option, scripts may omit --expected-checksum.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,
@@ -241,7 +256,7 @@ def apply(
         typer.Option(
             "--directory",
             metavar="DIR",
-            help="Where to search for the configuration of --name.",
+            help="The folder in which to search for the sync's configuration file. Requires --name.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None,
@@ -251,11 +266,16 @@ def apply(
     policy: PolicyOptions,
     target: TargetOptions,
     wait_timeout: WaitTimeoutOption = None,
-    dry_run: Annotated[bool, typer.Option("--dry-run", help="Run the writer's checks, and stop there.")] = False,
+    dry_run: Annotated[
+        bool,
+        typer.Option("--dry-run", help="Check whether the writer would accept the plan, without writing anything."),
+    ] = False,
     replan: Annotated[
         bool,
         typer.Option(
-            "--replan", help="Plan again, and stop unless the result is equivalent.", rich_help_panel=APPLYING_SECTION
+            "--replan",
+            help="Make a fresh plan first, and stop if its changes differ from the reviewed plan.",
+            rich_help_panel=APPLYING_SECTION,
         ),
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
@@ -263,10 +283,11 @@ def apply(
 ) -> int:
     """Write the changes of a reviewed plan to Infrahub, and wait for the result.
 
-    If a run has failed or was interrupted, repeat the same `apply` to continue it. `apply` says so if the run can no
-    longer continue, as after a revert.
+    To continue a failed or interrupted run, repeat the same `apply` command. `apply` tells you if the run can no longer
+    continue, for example because it was reverted.
 
-    --expected-checksum refuses any plan but the one that you reviewed. In a script, `apply RUN` requires it.
+    Pass --expected-checksum to ensure that you apply exactly the plan that you reviewed. In a script, `apply RUN`
+    requires this option.
     """
     source_name = None if name is None else get_source_name(get_settings(context), name)
     saved = select_run(context, _join_run_name(run, source_name, run_id), prefer_exact=expected_checksum is not None)
@@ -361,16 +382,21 @@ def approve(
     actor: ActorOption = None,
     target: DestinationOptions,
     expected_checksum: ChecksumOption = None,
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="If the run is rejected, lift that without asking.")] = False,
+    yes: Annotated[
+        bool,
+        typer.Option(
+            "--yes", "-y", help="If the plan was rejected earlier, lift the rejection without asking for confirmation."
+        ),
+    ] = False,
     wait: WaitOption = True,
     wait_timeout: WaitTimeoutOption = None,
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Approve a waiting plan, or lift a rejection.
+    """Approve a plan that is waiting for approval, or lift an earlier rejection.
 
-    A worker then applies the plan. If none is running, `approve` does so itself, which needs Infrahub's token and the
-    plan's files on this host. Without those, the plan stays queued.
+    A worker (`apply-ledger work`) then applies the approved plan. If no worker is running, `approve` applies the plan
+    itself, provided that this host has an Infrahub token and the plan's files. Otherwise, the plan stays queued.
 
     If your `require_approval` setting covers the plan, only an approver may decide. Put the approver's token in
     APPLY_LEDGER_APPROVER_TOKEN, or the path of a file with that token in APPLY_LEDGER_APPROVER_TOKEN_FILE.
@@ -392,15 +418,17 @@ def approve(
         if approval.lifted:
             write_result(approval.model_dump(mode="json"), output, stream="approval")
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
-            stderr.print(f"The next pass of {approval.request.source} proposes the changes that it still asks for.")
+            stderr.print(
+                f"If {approval.request.source} still requires these changes, its next pass will plan them again."
+            )
             return ExitCode.DONE
         stderr.print(f"Run {approval.run_id} is {'accepted' if approval.releaser else approval.state}.")
         receipt = await backend.find_waitable_run(run, target) if wait else None
         if receipt is not None:
             return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
         write_result(approval.model_dump(mode="json"), output, stream="approval")
-        advice = "" if app.settings.server else " If none is running, start `apply-ledger work`."
-        stderr.print(f"It is queued for the destination's writer.{advice}")
+        advice = "" if app.settings.server else " If no worker is running, start `apply-ledger work`."
+        stderr.print(f"The run is queued for the destination's writer.{advice}")
         print_next(f"apply-ledger runs show {approval.run_id}")
         return ExitCode.DONE
 
@@ -426,7 +454,7 @@ def reject(
         typer.Option(
             "--only",
             metavar="OBJECT",
-            help=f"Reject only the change to this object: {OBJECT_FORMS}. Repeatable.",
+            help=f"Reject only the change to this object. Identify the object by {OBJECT_FORMS}. Repeatable.",
         ),
     ] = None,
     actor: ActorOption = None,
@@ -467,17 +495,27 @@ def _print_rejection(approval: Approval) -> None:
             "its next pass asks whether to replace the object."
         )
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
-        stderr.print(f"The next pass of {approval.request.source} matches the rows of rejected renames by key.")
+        stderr.print(
+            f"Where you rejected a rename, the next pass of {approval.request.source} will match the row to an object "
+            "by its identifying fields, such as the name."
+        )
     if "manual_edit" in approval.causes:
-        stderr.print("A manual edit that this keeps is left alone, until the source or a person changes that value.")
+        stderr.print(
+            "Each manual edit that you have kept stays in Infrahub until the source or a person changes that value."
+        )
     if has_other_changes and not approval.is_about_edits:
-        stderr.print(f"This lasts until {approval.request.source} stops asking, or `approve --yes` lifts it.")
+        stderr.print(
+            f"The rejection lasts until {approval.request.source} no longer asks for these changes. To lift the "
+            "rejection earlier, run `approve --yes`."
+        )
     if approval.remainder:
-        stderr.print(f"The changes that do not depend on it are waiting as run {approval.remainder}.")
+        stderr.print(f"The changes that do not depend on a rejected change are waiting as run {approval.remainder}.")
         print_next(f"apply-ledger show {approval.remainder}")
         print_next(f"apply-ledger approve {approval.remainder} --reason TEXT")
     elif approval.is_narrowed:
-        stderr.print("No other change of the plan can be applied without it, so nothing is left waiting.")
+        stderr.print(
+            "No other change of the plan can be applied without the rejected changes, so nothing is left waiting."
+        )
     elif targets:
         stderr.print("The destination's writer will store the other changes as a new waiting run.")
         print_next(f"apply-ledger runs show {approval.run_id}")
@@ -504,7 +542,10 @@ def _join_run_name(run: str | None, name: str | None, run_id: str | None) -> str
 
 
 def _find_moved_configuration(settings: Settings, run: str, name: str, directory: Path | None) -> Path | None:
-    """Search for a sync's configuration by name, unless no folder is given and the plan's input is where it was."""
+    """Search for a sync's configuration file by name.
+
+    Return None if the plan was made without such a file, or if the file has not moved and ``directory`` is None.
+    """
     origin = read_plan_origin(find_run_directory(settings.cache_dir, run))
     is_in_place = origin.config_file is not None and origin.config_file.exists()
     if origin.is_standalone or (is_in_place and directory is None):
@@ -543,7 +584,7 @@ def _print_dry_run(result: DryRunResult, output: OutputFormat) -> None:
         return
     stderr.print(f"Run {result.run_id} passes the writer's checks. Nothing was written.")
     if result.approval_reasons:
-        stderr.print(f"It will wait for approval, because {' and '.join(result.approval_reasons)}.")
+        stderr.print(f"The run will wait for approval, because {' and '.join(result.approval_reasons)}.")
 
 
 def _print_commit(
@@ -563,7 +604,7 @@ def _print_commit(
         print_next(f"apply-ledger runs show {receipt.run_id}")
     else:
         print_next(format_apply_command(run, receipt.plan_checksum, policy, target))
-        stderr.print("      or leave it to `apply-ledger work`", style="dim")
+        stderr.print("      or let `apply-ledger work` apply the plan", style="dim")
 
 
 def _print_receipt(settings: Settings, receipt: Receipt, confirmation: str, output: OutputFormat) -> None:

@@ -1,4 +1,10 @@
-"""The commands that check the ledger and produce evidence: ``verify``, ``checkpoint``, ``export`` and ``rebuild``."""
+"""The commands that check the ledger and produce evidence for auditors.
+
+- ``verify`` checks that nobody has altered the ledger.
+- ``checkpoint`` signs the hash of the latest event, so that later tampering can be detected.
+- ``export`` copies the event log and the plans to a folder, for use without the database.
+- ``rebuild`` recomputes the tables that are derived from the event log.
+"""
 
 from __future__ import annotations
 
@@ -36,20 +42,31 @@ def verify(
     branch: BranchOption = None,
     checkpoint: Annotated[
         list[Path] | None,
-        typer.Option("--checkpoint", metavar="FILE", help="A checkpoint file that the ledger must extend. Repeatable."),
+        typer.Option(
+            "--checkpoint",
+            metavar="FILE",
+            help="A file from `checkpoint publish`. Verification fails if any event that it covers has been changed "
+            "or removed. Repeatable.",
+        ),
     ] = None,
     key: Annotated[
         list[str] | None,
         typer.Option(
-            "--key", metavar="KEY", help="A trusted public key or key file. Repeatable. Default: the local keys."
+            "--key",
+            metavar="KEY",
+            help="A trusted public key, or key file, for checking signatures. Repeatable. Default: the keys on this "
+            "host.",
         ),
     ] = None,
     folder: Annotated[
-        Path | None, typer.Option("--export", metavar="DIR", help="Verify this export, without the database.")
+        Path | None,
+        typer.Option("--export", metavar="DIR", help="Verify the export in this folder, without using the database."),
     ] = None,
-    log_only: Annotated[bool, typer.Option("--log-only", help="Do not compare the tables with the log.")] = False,
+    log_only: Annotated[
+        bool, typer.Option("--log-only", help="Verify the audit log, but skip the tables that are derived from it.")
+    ] = False,
     accept_unsigned: Annotated[
-        bool, typer.Option("--accept-unsigned", help="Pass an export that has events after its last signature.")
+        bool, typer.Option("--accept-unsigned", help="Accept an export even if its newest events are not signed.")
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
@@ -77,7 +94,7 @@ def verify(
     if folder is not None:
         advice = "Keep this export as it is, and ask for a new one."
     elif all(problem.check is Check.TABLES for report in result.reports for problem in report.problems):
-        advice = "Make a backup as evidence. `apply-ledger rebuild` then restores the projections, but no others."
+        advice = "Make a backup as evidence. `apply-ledger rebuild` then repairs only the tables derived from the log."
     else:
         advice = "Keep the data as it is, stop the writers, and compare with a backup or export."
     print_warning(f"Verification failed. {advice}")
@@ -85,7 +102,10 @@ def verify(
 
 
 def _print_server(reports: Sequence[VerifyReport]) -> None:
-    """Print one result for the logs of a server. Each proposal leaves a log, so those that pass are only counted."""
+    """Print one result for all logs of an Infrahub server.
+
+    Each Proposed Change leaves a branch log behind, so intact branch logs are counted rather than listed.
+    """
     main, *branches = sorted(reports, key=lambda report: report.branch != DEFAULT_BRANCH)
     summary = _format_log(main)
     if branches:
@@ -129,11 +149,11 @@ def _print_intact_branches(reports: Sequence[VerifyReport]) -> None:
     signed = [report for report in reports if report.signed_position is not None and not report.unsigned_events]
     print_line(
         f"  Branch logs: {len(reports):,} consistent, {len(signed):,} covered by a checkpoint of their own."
-        " --branch NAME shows one."
+        " Use --branch NAME to see one branch."
     )
     lag = sum(report.tables_lag for report in reports)
     if lag:
-        print_line(f"  Their tables lack {format_count(lag, 'event')}.", "yellow")
+        print_line(f"  The tables of these branches are {format_count(lag, 'event')} behind their logs.", "yellow")
     for report in reports:
         for sentence in report.describe_losses():
             print_line(f"  [{report.branch}] {sentence}", "yellow")
@@ -160,7 +180,7 @@ def export(
     if manifest.signed_position is None:
         print_warning(
             "The export has no checkpoint, so its authenticity cannot be verified. "
-            "If one was published before, find out why it is missing before you publish another."
+            "If a checkpoint was published before, find out why it is missing before you publish another."
         )
     print_next(f"apply-ledger verify --export {shlex.quote(str(folder))}")
 

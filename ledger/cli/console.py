@@ -1,7 +1,8 @@
-"""A console that wraps messages between words.
+"""A console that wraps long messages without splitting words.
 
-A terminal cuts a long line wherever it ends, and Rich also splits commands, paths and checksums, which then cannot be
-copied. This console breaks a line only at a space outside backticks. Pipes and log files get whole lines.
+A terminal breaks a long line at the edge of the window, even in the middle of a word. The Rich library also splits
+commands, paths and checksums, which makes them hard to copy. This console breaks lines only at spaces, and never inside
+backticks. Output to a pipe or a log file is not wrapped.
 """
 
 from __future__ import annotations
@@ -14,11 +15,11 @@ from rich.console import Console
 from rich.text import Text
 
 _WORD = re.compile(r"(?:`[^`]*`|[^ ])+")
-"""A word. A command in backticks counts as one."""
+"""A word. A command in backticks counts as one word."""
 
 
 class MessageConsole(Console):
-    """A console that wraps, at a terminal, the text that ``soft_wrap`` would leave to the terminal."""
+    """A console that wraps text at word boundaries when ``soft_wrap`` is set and the output is a terminal."""
 
     def print(self, *objects: Any, **options: Any) -> None:
         """Print as Rich does. Pass ``no_wrap=True`` for a line that people copy, such as a command."""

@@ -1,4 +1,4 @@
-"""The options with which ``history``, ``blame`` and ``replay`` read an export instead of the database."""
+"""The options that let ``history``, ``blame`` and ``replay`` read an exported ledger instead of the database."""
 
 from __future__ import annotations
 
@@ -15,13 +15,33 @@ VERIFY_OPTIONS = ("--key", "--checkpoint", "--accept-unsigned")
 
 def _select_export(
     folder: Annotated[
-        Path | None, typer.Option("--export", metavar="DIR", help="Verify this export, and read only it.")
+        Path | None,
+        typer.Option(
+            "--export", metavar="DIR", help="Verify the export in this folder, and read it instead of the database."
+        ),
     ] = None,
-    key: Annotated[list[str] | None, typer.Option("--key", metavar="KEY", help="With --export: as for verify.")] = None,
+    key: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--key",
+            metavar="KEY",
+            help="A trusted public key, or key file, for verifying the export. Requires --export.",
+        ),
+    ] = None,
     checkpoint: Annotated[
-        list[Path] | None, typer.Option("--checkpoint", metavar="FILE", help="With --export: as for verify.")
+        list[Path] | None,
+        typer.Option(
+            "--checkpoint",
+            metavar="FILE",
+            help="A signed checkpoint file to verify the export against. Requires --export.",
+        ),
     ] = None,
-    accept_unsigned: Annotated[bool, typer.Option("--accept-unsigned", help="With --export: as for verify.")] = False,
+    accept_unsigned: Annotated[
+        bool,
+        typer.Option(
+            "--accept-unsigned", help="Accept an export even if its newest events are not signed. Requires --export."
+        ),
+    ] = False,
 ) -> ExportInput | None:
     return None if folder is None else ExportInput(folder, checkpoint or [], key or [], accept_unsigned)
 
@@ -32,7 +52,7 @@ ExportOptions = Annotated[ExportInput | None, OptionGroup(_select_export)]
 def check_export_options(
     context: typer.Context, export: ExportInput | None, url: str | None, branch: str | None
 ) -> None:
-    """Raise ``UsageError`` for an option that needs an export without one, or that selects a binding with one."""
+    """Raise ``UsageError`` for a verification option without --export, or for --url or --branch with --export."""
     for option in VERIFY_OPTIONS:
         require_with(context, option, "--export")
     if export is not None and (url or branch):

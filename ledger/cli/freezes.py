@@ -1,4 +1,4 @@
-"""The commands ``freeze`` and ``unfreeze``."""
+"""The commands ``freeze`` and ``unfreeze``, which start and end a change freeze."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ def freeze(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Halt all writes to a destination, after the operation in flight.
+    """Start a change freeze: finish the current write, then halt all writes to an Infrahub branch.
 
-    Until you run `unfreeze`, no scheduled sync starts, and `sync`, `apply`, `commit`, `approve` and `resume` exit with
-    8.
+    No scheduled sync starts until you run `unfreeze`. During the freeze, `sync`, `apply`, `commit`, `approve` and
+    `resume` fail with exit code 8.
     """
     result = call_operator_backend(
         context, lambda backend: backend.freeze(reason=reason, target=Target(url, branch)), actor=actor
@@ -45,7 +45,10 @@ def unfreeze(
     context: typer.Context,
     reason: ReasonOption,
     only_mine: Annotated[
-        bool, typer.Option("--only-mine", help="Exit with 8 instead if somebody else has set or repeated the freeze.")
+        bool,
+        typer.Option(
+            "--only-mine", help="If somebody else has set or repeated the freeze, keep the freeze and exit with code 8."
+        ),
     ] = False,
     actor: ActorOption = None,
     url: UrlOption = None,
@@ -61,7 +64,7 @@ def unfreeze(
     if output is not OutputFormat.TABLE:
         return
     print_line(f"{result.binding} {'is unfrozen' if result.was_frozen else 'was not frozen'}.")
-    _print_runs("These runs go on:", result.queued_runs)
+    _print_runs("These runs will continue:", result.queued_runs)
     if all(run.served for run in result.queued_runs):
         return
     if get_settings(context).server:

@@ -58,15 +58,20 @@ from ledger.store.history import END_OF_LOG, Node, Order
 
 Result = TypeVar("Result", History, Blame)
 
-_OBJECT_HELP = f"The object: {OBJECT_FORMS}. A former name, or a value such as a serial number, works too."
+_OBJECT_HELP = (
+    f"The object, identified by {OBJECT_FORMS}. You can also give a former name, or a value such as a serial number."
+)
 ObjectArgument = Annotated[list[str], typer.Argument(metavar="OBJECT", help=_OBJECT_HELP)]
 AtOption = Annotated[
-    str | None, typer.Option("--at", metavar="WHEN", help="Show the object as of an event position or a time.")
+    str | None,
+    typer.Option(
+        "--at", metavar="WHEN", help="Show the object as it was at this time, or at this event number in the log."
+    ),
 ]
 
 MAX_CANDIDATES = 10
 TERMINAL_ROWS = 40
-"""The number of the latest changes that a table has at a terminal."""
+"""The maximum number of changes to show at a terminal."""
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
 COMPONENT_COLUMNS = (*HISTORY_COLUMNS[:4], "component", *HISTORY_COLUMNS[4:])
 ATTEMPT_COLUMNS = ("position", "outcome", "action", "component", "changes")
@@ -80,7 +85,7 @@ SPARE_COLUMNS = ("merged_at", "position", "source", "run_id")
 """Columns that ``blame`` drops on a narrow terminal. Actor, time and reason are always shown."""
 FOLDED_COLUMNS = ("component", "field", "value", "changes", "reason", "in_doubt", "outcome")
 _FOUND = "found in Infrahub"
-_NO_CHANGES = "No run has written anything that this selects."
+_NO_CHANGES = "No recorded change matches these filters."
 
 
 class HistoryFormat(StrEnum):
@@ -95,17 +100,25 @@ class HistoryFormat(StrEnum):
 
 def _build_filter(
     start: Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The start of the period.")] = None,
-    end: Annotated[str | None, typer.Option("--to", metavar="WHEN", help="Its end. A date includes that day.")] = None,
-    source: Annotated[
-        str | None, typer.Option("--source", metavar="SOURCE", help="Only the runs of this source.")
+    end: Annotated[
+        str | None,
+        typer.Option(
+            "--to", metavar="WHEN", help="The end of the period. If you give a date, that whole day is included."
+        ),
     ] = None,
-    kind: Annotated[str | None, typer.Option("--kind", metavar="KIND", help="Only the objects of this kind.")] = None,
+    source: Annotated[
+        str | None, typer.Option("--source", metavar="SOURCE", help="Show only the changes from this source.")
+    ] = None,
+    kind: Annotated[
+        str | None, typer.Option("--kind", metavar="KIND", help="Show only objects of this kind, such as DcimDevice.")
+    ] = None,
     actor: Annotated[
         str | None,
         typer.Option(
             "--actor",
             metavar="NAME",
-            help="Only what this name committed, approved, accepted, chose in a conflict, or edited in the source.",
+            help="Show only changes that involve this person. The person may have committed, approved or accepted "
+            "the plan, resolved a conflict, or made the edit in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -113,7 +126,8 @@ def _build_filter(
         typer.Option(
             "--reason",
             metavar="TEXT",
-            help="Only what has this ticket in a run, an approval, a choice or a source's message.",
+            help="Show only changes whose reason contains this text, such as a ticket number. The search covers "
+            "runs, approvals, resolved conflicts and the source's change log messages.",
         ),
     ] = None,
 ) -> ChangeFilter:
@@ -136,12 +150,13 @@ def history(
     url: UrlOption = None,
     branch: BranchOption = None,
     output: Annotated[
-        HistoryFormat, typer.Option("--output", "-o", help="Format of the data on stdout. html is the audit report.")
+        HistoryFormat,
+        typer.Option("--output", "-o", help="Format of the data on stdout. `html` produces an audit report."),
     ] = HistoryFormat.TABLE,
 ) -> None:
     """Show what was written, by whom, why, and who approved it.
 
-    At a terminal, the table has the latest changes, newest first. A pipe or a file gets all of them, oldest first.
+    A terminal shows the latest changes, newest first. Output to a pipe or a file contains all changes, oldest first.
 
     `history sw1` also covers the ports of sw1. It includes attempts that wrote nothing, except in CSV and HTML output.
 
@@ -256,7 +271,10 @@ async def _print_latest_changes(selected: HistoryReader) -> None:
 
 
 def _print_how_to_see_all(shown: str) -> None:
-    stderr.print(f"These are the latest {shown}. To see all, add `| less` or `--output csv`, or narrow it with `--to`.")
+    stderr.print(
+        f"These are the latest {shown}. To see all, add `| less` or `--output csv`, or choose an earlier period with "
+        "`--to`."
+    )
 
 
 async def _print_all_changes(pages: AsyncIterator[list[FieldChange]]) -> None:
@@ -332,7 +350,7 @@ def _note_shared_name(results: Sequence[Result]) -> None:
 
 
 def _print_candidates(command: str, candidates: Sequence[Node]) -> None:
-    """Print a command for each candidate. It has the node id if the kind and the name would not select the object."""
+    """Print a command for each candidate. Use the node id where the kind and name would not select the object."""
     counts = Counter((node.kind, node.name) for node in candidates)
     for node in candidates[:MAX_CANDIDATES]:
         looks_like_option_or_json = node.name.startswith(("-", "{"))
@@ -369,7 +387,7 @@ def _print_history(item: History) -> None:
     shown = _print_attempts([item], HISTORY_COLUMNS)
     effective = [entry for entry in item.entries if entry.outcome in ("applied", "unknown")]
     if not item.entries:
-        print_line("No selected run has had to write this object.")
+        print_line("None of the selected runs needed to write this object.")
     elif effective and effective[0].action == "delete":
         _print_deletion(effective[0])
     if item.components:
@@ -384,7 +402,7 @@ def _print_history(item: History) -> None:
 def _print_attempts(histories: Sequence[History], columns: Sequence[str]) -> list[HistoryEntry]:
     """Print the entries and the found values of some objects, and return the entries that are shown.
 
-    A pipe gets one table. A terminal gets the latest, under a heading for each run, because a row would be too wide.
+    A pipe gets one table. That table is too wide for a terminal, which gets the latest entries grouped by run.
     """
     attempts = []
     for item in histories:
@@ -426,7 +444,7 @@ def _describe_attempt(entry: HistoryEntry | FoundValue, node: Node) -> dict[str,
 def _print_blame(item: Blame) -> None:
     _print_heading(item.node)
     if item.enriched_by:
-        mapped = f"Mapped by {', '.join(item.claimed_by)}." if item.claimed_by else "No source maps it."
+        mapped = f"Mapped by {', '.join(item.claimed_by)}." if item.claimed_by else "No source maps this object."
         print_line(f"{mapped} Only enriched by {', '.join(item.enriched_by)}.")
     _print_fields(item.fields)
     for field in item.fields:
@@ -443,7 +461,7 @@ def _print_blame(item: Blame) -> None:
     elif delete := item.recorded_delete:
         print_line(
             f"Run {delete.run_id} of source {delete.source} had no row for this object"
-            f" (event {delete.position:,}). It was left alone.",
+            f" (event {delete.position:,}). The object was left alone.",
             "yellow",
         )
     last_changes = [*(field.last_change for field in item.fields if not field.found), item.deletion]
@@ -550,7 +568,9 @@ def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
 
 def _print_changed_mappings(entries: Sequence[HistoryEntry | FieldChange]) -> None:
     for run_id, source in {entry.run_id: entry.source for entry in entries if entry.is_mapping_changed}.items():
-        print_line(f"Mapping changed: run {run_id} has another mapping than the previous run of {source}.", "yellow")
+        print_line(
+            f"Mapping changed: run {run_id} used a different mapping from the previous run of {source}.", "yellow"
+        )
 
 
 def _print_merges(entries: Sequence[HistoryEntry | FieldChange]) -> None:
@@ -618,7 +638,7 @@ def _format_changes(entry: HistoryEntry) -> str | None:
 
 
 def _format_link(name: str, change: ValueChange, entry: HistoryEntry) -> str:
-    """Name the peer as its operation did, because a cable can be named after the ends that it has now."""
+    """Format a link change. Use the peer's name at the time, because a cable's name can change with its ends."""
     if entry.cause and entry.action == "update":
         peer = quote_object(entry.cause.kind, entry.cause.name)
     else:

@@ -1,4 +1,4 @@
-"""Process setup for a command: settings, logging, signals and the application.
+"""Helpers that load the settings, configure logging, handle signals and open the application for a command.
 
 A command parses its options, calls the application and prints the result::
 

@@ -1,4 +1,4 @@
-"""The command ``accept-loss``."""
+"""The command ``accept-loss``, which lets syncs continue after the ledger's database has lost its latest events."""
 
 from __future__ import annotations
 
@@ -52,9 +52,14 @@ def accept_loss(
     ]
     write_rows(rows, output, stream="losses", columns=("binding", "position", "origin"))
     print_warning("A token that was revoked shortly before the loss works again. Repeat any such revocations now.")
-    stderr.print("Repeat recent freezes, rejections and pauses too.")
-    stderr.print("Lost commits are gone, even those that came through Kafka. Ask their committers to plan again.")
-    stderr.print("The next pass of each source is held. Check it for duplicates before you accept it.")
+    stderr.print("Recent freezes, rejections and pauses may also have been lost. Repeat them too.")
+    stderr.print(
+        "Lost commits cannot be recovered, even from Kafka. Ask the people who committed those plans to plan again."
+    )
+    stderr.print(
+        "The next plan of each source will wait for approval. Before you approve a plan, check that it creates no "
+        "duplicate objects."
+    )
     print_next("apply-ledger token list")
     return ExitCode.DONE
 
@@ -62,4 +67,4 @@ def accept_loss(
 def _confirm(heads: Sequence[KnownHead]) -> bool:
     for head in heads:
         print_warning(head.build_error().message)
-    return ask("Go on without these events?")
+    return ask("Continue without these events?")

@@ -1,4 +1,4 @@
-"""The entry point of the command line: the list of commands, and the conversion of errors into exit codes.
+"""The entry point of the command line. This module lists the commands, and converts errors into exit codes.
 
 A command's module is imported only when the command is called, which keeps ``--help`` fast.
 """
@@ -45,8 +45,8 @@ class LazyCommand(NamedTuple):
 SECTIONS = {
     "Plan and apply": (
         LazyCommand("sync", "sync:sync", "Plan, ask for confirmation, and apply."),
-        LazyCommand("status", "schedules:show_status", "Show the state of each sync, and what waits for a person."),
-        LazyCommand("plan", "plan:plan", "Compare a source with its destination and save the changes."),
+        LazyCommand("status", "schedules:show_status", "Show the state of each sync, and what needs attention."),
+        LazyCommand("plan", "plan:plan", "Compare a source with Infrahub and save the changes as a plan."),
         LazyCommand("show", "plan:show", "Review a saved plan."),
         LazyCommand("apply", "apply:apply", "Apply a reviewed plan and wait for the result."),
     ),
@@ -56,10 +56,10 @@ SECTIONS = {
         LazyCommand("reject", "apply:reject", "Reject a waiting plan."),
         LazyCommand("stop", "apply:stop", "Stop a run after the current operation."),
         LazyCommand("resume", "apply:resume", "Continue a run that stopped, failed or was refused."),
-        LazyCommand("freeze", "freezes:freeze", "Halt all writes to a destination."),
-        LazyCommand("unfreeze", "freezes:unfreeze", "End a freeze."),
-        LazyCommand("revert", "plan:revert", "Save the plan that undoes a run."),
-        LazyCommand("resolve", "ownership:resolve", "Choose the value to use in a conflict."),
+        LazyCommand("freeze", "freezes:freeze", "Start a change freeze, which halts writes to Infrahub."),
+        LazyCommand("unfreeze", "freezes:unfreeze", "End a change freeze."),
+        LazyCommand("revert", "plan:revert", "Create a plan that undoes a run."),
+        LazyCommand("resolve", "ownership:resolve", "Choose which value to use when sources disagree."),
     ),
     "Audit": (
         LazyCommand("history", "history:history", "Show what was written, by whom and why."),
@@ -69,10 +69,10 @@ SECTIONS = {
         LazyCommand("verify", "audit:verify", "Check that the ledger has not been altered."),
     ),
     "Set up and run the service": (
-        LazyCommand("init", "setup:init", "Write the configuration of a sync from its source and Infrahub."),
+        LazyCommand("init", "setup:init", "Generate the configuration for a new sync."),
         LazyCommand("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
         LazyCommand("work", "service:work", "Run scheduled syncs and apply committed plans."),
-        LazyCommand("syncs", "schedules:syncs", "Trigger, pause, unpause or forget a schedule."),
+        LazyCommand("syncs", "schedules:syncs", "Start, pause, unpause or remove a scheduled sync."),
         LazyCommand("serve", "service:serve", "Serve the dashboard and the HTTP API."),
         LazyCommand("up", "service:up", "Run the database, a worker and the dashboard."),
         LazyCommand("token", "service:token_commands", "Create, list and revoke API tokens."),
@@ -83,18 +83,18 @@ SECTIONS = {
 OTHER_COMMANDS = (
     LazyCommand("diff", "plan:plan", "Another name for `plan`."),
     LazyCommand("commit", "apply:commit", "Queue a reviewed plan without waiting."),
-    LazyCommand("snapshot", "plan:snapshot", "Print the objects of a destination as a document."),
-    LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source claims."),
-    LazyCommand("replay", "replay:replay", "Read the event log, or the state at a position."),
+    LazyCommand("snapshot", "plan:snapshot", "Print Infrahub's objects in a form that `sync` can restore."),
+    LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source owns."),
+    LazyCommand("replay", "replay:replay", "List the ledger's events, or show objects as they were earlier."),
     LazyCommand("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
     LazyCommand("export", "audit:export", "Export the ledger for offline verification."),
     LazyCommand("down", "service:down", "Stop the embedded database."),
     LazyCommand("migrate", "service:migrate", "Update the database schema."),
-    LazyCommand("rebuild", "audit:rebuild", "Rebuild the projections from the event log."),
-    LazyCommand("accept-loss", "lost_events:accept_loss", "Go on after the database has lost events."),
+    LazyCommand("rebuild", "audit:rebuild", "Recompute the ledger's derived tables from the event log."),
+    LazyCommand("accept-loss", "lost_events:accept_loss", "Continue after the database has lost events."),
     LazyCommand("kafka", "service:kafka_commands", "Create the Kafka topics."),
 )
-"""The commands that the help only names, so that it fits on a screen."""
+"""The commands that the help lists without a summary, so that the help fits on one screen."""
 
 COMMANDS = {entry.name: entry for entries in (*SECTIONS.values(), OTHER_COMMANDS) for entry in entries}
 
@@ -112,7 +112,9 @@ class SectionedCommand(TyperCommand):
         except typer.TyperException as error:  # Typer does not export the class for an unknown option.
             if getattr(error, "option_name", None) != "--config":
                 raise
-            advice = f"For a settings file, put it first: `apply-ledger --config FILE {self.name}`."
+            advice = (
+                f"For a settings file, put the option before the command: `apply-ledger --config FILE {self.name}`."
+            )
             if takes_config_file:
                 advice = f"For the configuration of a sync, use `--config-file FILE`.\n{advice}"
             ctx.fail(f"`{self.name}` has no option --config.\n{advice}")

@@ -1,4 +1,4 @@
-"""Options that several commands share, and questions to the user."""
+"""The options that several commands share, and helpers that ask the user for confirmation."""
 
 from __future__ import annotations
 
@@ -45,7 +45,8 @@ class OptionGroup:
 def with_option_groups(command: Callable[..., T]) -> Callable[..., T]:
     """Let a command take parameters of the form ``Annotated[SomeType, OptionGroup(build)]``.
 
-    Typer reads the options of a command from its signature. This replaces each group in it by the options of ``build``.
+    Typer reads the options of a command from its signature. This decorator replaces each group in the signature with
+    the options of ``build``.
     """
     parameters: list[inspect.Parameter] = []
     groups: dict[str, tuple[OptionGroup, list[str]]] = {}
@@ -105,14 +106,14 @@ VerboseOption = Annotated[
     bool, typer.Option("--verbose", "-v", callback=_combine_verbose, is_eager=True, help="Show and log more detail.")
 ]
 OutputOption = Annotated[OutputFormat, typer.Option("--output", "-o", help="Format of the data on stdout.")]
-RUN_HELP = "The run's ID or a unique ending of it, with or without <sync-name>/ in front."
+RUN_HELP = "The run's ID, or enough of its last characters to be unique. You may prefix it with <sync-name>/."
 RunArgument = Annotated[str, typer.Argument(metavar="RUN", callback=expand_run, help=RUN_HELP)]
 UnexpandedRunArgument = Annotated[str, typer.Argument(metavar="RUN", help=RUN_HELP)]
 """The argument of a command that calls :func:`select_run` itself."""
-UrlOption = Annotated[str | None, typer.Option("--url", metavar="URL", help="Only the destination with this URL.")]
-BranchOption = Annotated[
-    str | None, typer.Option("--branch", metavar="BRANCH", help="Only the destination with this branch.")
+UrlOption = Annotated[
+    str | None, typer.Option("--url", metavar="URL", help="Select the Infrahub server with this URL.")
 ]
+BranchOption = Annotated[str | None, typer.Option("--branch", metavar="BRANCH", help="Select this Infrahub branch.")]
 
 ReasonOption = Annotated[
     str, typer.Option("--reason", metavar="TEXT", help="Reason to record in the ledger, such as a change number.")
@@ -122,7 +123,7 @@ ActorOption = Annotated[
     typer.Option(
         "--actor",
         metavar="NAME",
-        help="Name to record in the ledger, as unverified. Default: this user.",
+        help="The person's name to record in the ledger. The name is marked as unverified. Default: the current user.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]
@@ -131,7 +132,7 @@ MovedConfigOption = Annotated[
     typer.Option(
         "--config-file",
         metavar="FILE",
-        help="The configuration or document, if it has moved since planning.",
+        help="The new path of the configuration file or document, if the file has moved since planning.",
         rich_help_panel=SOURCE_SECTION,
     ),
 ]
@@ -142,7 +143,7 @@ WaitTimeoutOption = Annotated[
         metavar="SECONDS",
         min=0,
         callback=_require_finite,
-        help="Stop waiting after this many seconds and exit with 8. The run stays open.",
+        help="Stop waiting after this many seconds, and exit with code 8. The run is not cancelled.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]
@@ -158,7 +159,7 @@ YesOption = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for con
 
 
 def parse_delivery(propose: bool | None) -> Delivery | None:
-    """Return the delivery that --propose or --no-propose asks for. None leaves it to the sync's entry."""
+    """Return the delivery that --propose or --no-propose asks for. With None, the sync's settings decide."""
     if propose is None:
         return None
     return "proposed_change" if propose else "direct"

@@ -1,4 +1,7 @@
-"""Terminal output. Data goes to stdout in the requested format. Messages and progress go to stderr."""
+"""Helpers that print tables, JSON, errors and progress for the command line.
+
+Data goes to stdout in the requested format. Messages and progress go to stderr.
+"""
 
 from __future__ import annotations
 
@@ -69,7 +72,7 @@ class OutputFormat(StrEnum):
 
 @contextmanager
 def reserve_stdout() -> Iterator[None]:
-    """Send what other code and its subprocesses print to stderr, so that a source plug-in cannot corrupt the data."""
+    """Redirect other output to stderr, so that a source plug-in or its subprocesses cannot corrupt the data."""
     with ExitStack() as stack:
         stdout = get_stdout()
         if stdout is sys.__stdout__ and sys.__stderr__ is not None:
@@ -81,7 +84,7 @@ def reserve_stdout() -> Iterator[None]:
 
 @contextmanager
 def _divert_descriptor(stream: TextIO, *, to: TextIO) -> Iterator[TextIO]:
-    """Point the file descriptor of a stream at another one, and yield a new stream for where it led before."""
+    """Redirect the file descriptor of ``stream`` to ``to``, and yield a new stream for the original target."""
     stream.flush()
     descriptor = stream.fileno()
     with open(os.dup(descriptor), "w", encoding=stream.encoding, errors=stream.errors) as original:

@@ -1,4 +1,9 @@
-"""The commands about who owns which value: ``ownership``, ``conflicts``, ``resolve`` and ``drift``."""
+"""The commands that show and change which source owns each value in Infrahub.
+
+- ``ownership`` makes a source give up everything that it owns, or transfers the ownership to another source.
+- ``conflicts`` lists the fields on which sources disagree, and ``resolve`` chooses the value to use.
+- ``drift`` lists the manual edits in Infrahub.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +43,10 @@ _CONFLICT_COLUMNS = ("object", "source", "value", "status")
 _DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "edited_by", "source", "run_id")
 _FOLDED = ("object", "value", "written", "current", "edited_by")
 
-ownership = typer.Typer(help="Release or transfer everything that a source claims.", no_args_is_help=True)
+ownership = typer.Typer(help="Release or transfer everything that a source owns.", no_args_is_help=True)
 
 
-@ownership.command("release", short_help="Release the claims of a retired source.")
+@ownership.command("release", short_help="Give up a retired source's ownership of objects and fields.")
 def release(
     context: typer.Context,
     source: Annotated[str, typer.Argument(metavar="SOURCE", help="The name of the retired sync.")],
@@ -66,11 +71,13 @@ def release(
     return _print_result(result, output)
 
 
-@ownership.command("transfer", short_help="Give the claims of a source to another one.")
+@ownership.command("transfer", short_help="Transfer ownership from one source to another.")
 def transfer(
     context: typer.Context,
-    old: Annotated[str, typer.Argument(metavar="OLD", help="The name of the sync that has the claims.")],
-    new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the sync that takes them over.")],
+    old: Annotated[
+        str, typer.Argument(metavar="OLD", help="The name of the sync that currently owns the objects and fields.")
+    ],
+    new: Annotated[str, typer.Argument(metavar="NEW", help="The name of the sync that becomes the new owner.")],
     yes: YesOption = False,
     reason: ReasonOption = "",
     actor: ActorOption = None,
@@ -78,7 +85,10 @@ def transfer(
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Hand all objects and fields that one source owns to another, as after a rename. Infrahub is not changed."""
+    """Transfer all objects and fields that one source owns to another source.
+
+    Use this command after you rename a sync, for example. Nothing changes in Infrahub.
+    """
     confirm = _build_prompt(yes=yes)
     result = call_app(
         context,
@@ -105,7 +115,7 @@ def _confirm(result: Transfer) -> bool:
 def _describe_consequence(release: Transfer) -> str:
     return (
         f"Other sources that map these fields will overwrite what {release.source} supplied in their next sync, "
-        "even with a blank."
+        "even with an empty value."
     )
 
 
@@ -131,12 +141,15 @@ def _print_result(result: Transfer, output: OutputFormat) -> int:
 
 def conflicts(
     context: typer.Context,
-    resolved: Annotated[bool, typer.Option("--all", help="Include the conflicts that are decided.")] = False,
+    resolved: Annotated[bool, typer.Option("--all", help="Also list the conflicts that are already resolved.")] = False,
     url: UrlOption = None,
     branch: BranchOption = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """List the fields on which a source disagrees with the owner, as of the last applied runs."""
+    """List the fields for which a source reports a different value from the source that owns the field.
+
+    The list reflects the most recently applied runs.
+    """
     found = call_operator_backend(
         context, lambda backend: backend.find_conflicts(url=url, branch=branch, resolved=resolved)
     )
@@ -153,7 +166,7 @@ def conflicts(
 
 
 def _print_conflicts(found: Sequence[ConflictView]) -> None:
-    """Print a table for each field, in which a conflict has the owner's line and that of the other source."""
+    """Print a table for each field. Each conflict has one row for the owner, and one row for the other source."""
     tables: dict[str, list[dict[str, str]]] = defaultdict(list)
     for item in found:
         tables[f"{item.kind}.{item.field}"] += [
@@ -183,13 +196,22 @@ def _print_advice(found: Sequence[ConflictView], *, is_remote: bool) -> None:
 def resolve(
     context: typer.Context,
     objects: Annotated[
-        list[str], typer.Argument(metavar="OBJECT...", help=f"Objects with a conflict, each as {OBJECT_FORMS}.")
+        list[str],
+        typer.Argument(
+            metavar="OBJECT...", help=f"The objects that have a conflict. Identify each object by {OBJECT_FORMS}."
+        ),
     ],
     source: Annotated[str, typer.Option("--use", metavar="SOURCE", help="The source whose value is right.")],
-    reason: Annotated[str, typer.Option("--reason", metavar="TEXT", help="Why. It is recorded permanently.")],
+    reason: Annotated[
+        str, typer.Option("--reason", metavar="TEXT", help="The reason for your choice, which is recorded permanently.")
+    ],
     fields: Annotated[
         list[str] | None,
-        typer.Option("--field", metavar="FIELD", help="The field, if an object has conflicts in several. Repeatable."),
+        typer.Option(
+            "--field",
+            metavar="FIELD",
+            help="The field to resolve, if an object has conflicts in several fields. Repeatable.",
+        ),
     ] = None,
     yes: YesOption = False,
     actor: ActorOption = None,
@@ -245,7 +267,7 @@ def drift(
     target: DestinationAndFileOptions,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Read the destination and list what differs from the values that the ledger last wrote.
+    """List the values in Infrahub that have changed since apply-ledger last wrote them.
 
     Besides manual edits and deleted objects, `drift` lists "unconfirmed" values, which no source supplies any more. An
     example is the serial number of sw1 after its row left a sheet. Check such values by hand.

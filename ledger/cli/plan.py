@@ -1,4 +1,7 @@
-"""The commands that make and show plans: ``plan``, ``diff``, ``revert``, ``show`` and ``snapshot``."""
+"""The commands that create and show plans: ``plan`` (also called ``diff``), ``revert`` and ``show``.
+
+This module also contains ``snapshot``, which prints Infrahub's objects in a form that ``sync`` can restore.
+"""
 
 from __future__ import annotations
 
@@ -63,7 +66,7 @@ from producers.planner.result import Plan
 
 DetailOption = Annotated[bool, typer.Option("--detail", help="Show every change with its fields.")]
 DetailedExitcodeOption = Annotated[
-    bool, typer.Option("--detailed-exitcode", help="Exit with 2 if the plan creates, updates or deletes anything.")
+    bool, typer.Option("--detailed-exitcode", help="Exit with code 2 if the plan creates, updates or deletes anything.")
 ]
 
 
@@ -73,14 +76,19 @@ class SourceSelection:
 
     sync_name: Annotated[
         str | None,
-        typer.Argument(metavar="NAME", help="A sync of the settings or of this folder. Default: that of config.yml."),
+        typer.Argument(
+            metavar="NAME",
+            help="The name of a sync that is defined in the settings or in the current folder. Default: the sync in "
+            "config.yml.",
+        ),
     ] = None
     name: Annotated[
         str | None,
         typer.Option(
             "--name",
             metavar="NAME",
-            help="The same as NAME. With --document, the source that owns what it sets.",
+            help="An alternative to the NAME argument. With --document, this option names the source that will own "
+            "the document's values.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None
@@ -93,7 +101,7 @@ class SourceSelection:
         typer.Option(
             "--directory",
             metavar="DIR",
-            help="Search for NAME in this folder, and not in the settings.",
+            help="Search for the sync's configuration file in this folder, instead of in the settings.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None
@@ -102,7 +110,8 @@ class SourceSelection:
         typer.Option(
             "--document",
             metavar="PATH",
-            help="A document: a file, a folder, or - for stdin. Needs --name.",
+            help="Read the desired objects from a YAML or NDJSON document. Give a file, a folder, or - for stdin. "
+            "Requires --name.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None
@@ -111,11 +120,14 @@ class SourceSelection:
         typer.Option(
             "--url",
             metavar="URL",
-            help="A document's destination. Default: INFRAHUB_ADDRESS, then the settings.",
+            help="The Infrahub server to use with --document. Default: INFRAHUB_ADDRESS if set, otherwise the server "
+            "in the settings.",
             rich_help_panel=SOURCE_SECTION,
         ),
     ] = None
-    branch: Annotated[str | None, typer.Option("--branch", metavar="BRANCH", help="Branch of the destination.")] = None
+    branch: Annotated[
+        str | None, typer.Option("--branch", metavar="BRANCH", help="The Infrahub branch to sync to.")
+    ] = None
     source_setting: Annotated[
         list[str] | None,
         typer.Option(
@@ -129,7 +141,7 @@ class SourceSelection:
             raise UsageError("NAME and --name cannot be combined.", next_action="give the name once")
         if self.sync_name is not None and self.sync_name.endswith((".yml", ".yaml")):
             raise UsageError(
-                "NAME is the name of a sync, and not its file.",
+                "NAME must be the name of a sync, not a file name.",
                 next_action=f"for the configuration of a sync, use `--config-file {shlex.quote(self.sync_name)}`",
             )
         return self.name if self.sync_name is None else self.sync_name
@@ -165,19 +177,19 @@ def parse_source_settings(pairs: list[str]) -> dict[str, str]:
 
 @dataclass(frozen=True)
 class PlanFlags:
-    """The command-line form of ``PlanOptions``, with the same names. None leaves an option to the sync's entry."""
+    """The command-line form of ``PlanOptions``, with the same names. With None, the sync's settings decide."""
 
     continue_on_error: Annotated[
         bool | None,
         typer.Option(
-            "--continue-on-error/--no-continue-on-error", help="Report invalid rows as problems, and plan the rest."
+            "--continue-on-error/--no-continue-on-error", help="Report and skip invalid rows, and plan the valid rows."
         ),
     ] = None
     allow_rowcount_drop: Annotated[
         bool,
         typer.Option(
             "--allow-rowcount-drop",
-            help="Do not hold the loss of more than half of a kind.",
+            help="Skip confirmation when more than half of a kind's rows disappear. Approval rules still apply.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False
@@ -193,7 +205,7 @@ class PlanFlags:
         bool,
         typer.Option(
             "--full-extract/--no-full-extract",
-            help="Read both sides in full, not only their changes.",
+            help="Read all data from the source and Infrahub, instead of only recent changes.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False
@@ -201,7 +213,8 @@ class PlanFlags:
         Literal["skip", "fail"],
         typer.Option(
             "--on-conflict",
-            help="If another source owns a field with another value: report a problem, or refuse the plan.",
+            help="What to do if another source owns a field and has a different value. `skip` reports the conflict "
+            "and continues, and `fail` refuses the plan.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = "skip"
@@ -209,21 +222,23 @@ class PlanFlags:
         bool,
         typer.Option(
             "--force-conflicts",
-            help="Take over conflicting fields, unless their owner has precedence or was chosen.",
+            help="Overwrite conflicting fields, and take over their ownership. This option does not override the "
+            "`precedence` setting or a choice made with `resolve`.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False
     prune: Annotated[
         bool | None,
         typer.Option(
-            "--prune/--no-prune", help="Delete the objects that this source has dropped, if the ledger created them."
+            "--prune/--no-prune",
+            help="Delete objects that have been removed from the source, if apply-ledger created them.",
         ),
     ] = None
     prune_adopted: Annotated[
         bool,
         typer.Option(
             "--prune-adopted",
-            help="Prune, including objects that this ledger did not create.",
+            help="Like --prune, but also delete objects that apply-ledger did not create.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False
@@ -232,7 +247,8 @@ class PlanFlags:
         typer.Option(
             "--only",
             metavar="KIND|OBJECT",
-            help=f"Only this kind, or this object with its needs: {OBJECT_FORMS}. Repeatable.",
+            help=f"Sync only this kind, or this object and its dependencies. Identify an object by {OBJECT_FORMS}. "
+            "Repeatable.",
         ),
     ] = None
 
@@ -265,7 +281,7 @@ class ManualSync:
 
 
 async def select_manual_sync(app: Context, query: SyncQuery, flags: PlanFlags, propose: bool | None) -> ManualSync:
-    """Return what a ``plan`` or ``sync`` command runs. Raise what ``select_sync`` and ``add_defaults`` do."""
+    """Return the sync that ``plan`` or ``sync`` runs. Errors of ``select_sync`` and ``add_defaults`` propagate."""
     selected = select_sync(app.settings, query)
     overrides = Overrides(flags.prune, flags.continue_on_error, parse_delivery(propose))
     options, deliver = await add_defaults(app, selected, flags.to_options(), overrides)
@@ -305,7 +321,7 @@ def plan(
             "--from-plan",
             metavar="RUN_ID",
             callback=expand_run,
-            help="Only show this saved plan, as `show` does.",
+            help="Show this saved plan instead of creating a new plan.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = None,
@@ -314,7 +330,7 @@ def plan(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Compare a source with its destination and save the changes as a plan. The destination is only read."""
+    """Compare a source with Infrahub, and save the necessary changes as a plan. Nothing is written to Infrahub."""
     if from_plan is not None:
         allow_only(context, "--from-plan", "--name", "--detail")
         name = selection.get_name()
@@ -345,7 +361,11 @@ def revert(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Save the plan that undoes a run, except for what has changed since. The destination is only read."""
+    """Create a plan that undoes a run.
+
+    The plan skips anything that has changed again since the run. Nothing is written to Infrahub until you apply the
+    plan.
+    """
     view = PlanView(output, verbose=verbose)
 
     async def make(app: Context) -> Plan:
@@ -401,7 +421,9 @@ def print_unclaimed(saved: Plan) -> None:
         print_line(describe_adopted_objects(adopted))
     if saved.omissions.orphans > adopted:  # Otherwise the previous line has counted them.
         orphans = format_count(saved.omissions.orphans, "object")
-        print_line(f"Left alone: {orphans} that this source dropped earlier. See `apply-ledger plan --detail`.", "dim")
+        print_line(
+            f"Left alone: {orphans} that disappeared from this source earlier. See `apply-ledger plan --detail`.", "dim"
+        )
 
 
 def show(
@@ -410,11 +432,16 @@ def show(
     detail: DetailOption = False,
     unchanged: Annotated[bool, typer.Option("--unchanged", help="Also list the objects that do not differ.")] = False,
     kind: Annotated[
-        str | None, typer.Option("--kind", metavar="KIND", help="Show only resources of this kind.")
+        str | None, typer.Option("--kind", metavar="KIND", help="Show only objects of this kind, such as DcimDevice.")
     ] = None,
     output: Annotated[
         Literal["table", "json", "ndjson", "markdown"],
-        typer.Option("--output", "-o", metavar="FORMAT", help="table, json, ndjson, or markdown for a pull request."),
+        typer.Option(
+            "--output",
+            "-o",
+            metavar="FORMAT",
+            help="The output format: table, json, ndjson or markdown. Use markdown for a pull request.",
+        ),
     ] = "table",
     verbose: VerboseOption = False,
 ) -> int:
@@ -475,12 +502,17 @@ def _suggest_next_step(review: Review) -> None:
 def snapshot(
     context: typer.Context,
     kind: Annotated[
-        list[str] | None, typer.Option("--kind", metavar="KIND", help="Only this kind or generic. Repeatable.")
+        list[str] | None,
+        typer.Option(
+            "--kind",
+            metavar="KIND",
+            help="Include only objects of this kind. You can also name an Infrahub generic. Repeatable.",
+        ),
     ] = None,
     url: UrlOption = None,
     branch: BranchOption = None,
 ) -> None:
-    """Print the objects of a destination as a document of upserts.
+    """Print the objects of an Infrahub branch as a document that `sync` can restore.
 
     To restore a snapshot, run `sync --document FILE --name backup`. The new source `backup` then owns the restored
     objects, so your other syncs cannot change them. Run `ownership release backup` to end that ownership.

@@ -1,4 +1,4 @@
-"""The command ``replay``, which lists the events of the log or the states of objects that result from them."""
+"""The command ``replay``, which lists the ledger's events or reconstructs the state of objects from those events."""
 
 from __future__ import annotations
 
@@ -51,27 +51,39 @@ _STATE_COLUMNS = ("name", "kind", "position", "recorded_at", "run_id", "in_doubt
 _DIFF_COLUMNS = ("change", "name", "kind", "position", "recorded_at", "run_id", "fields")
 _ORIGIN_KEYS = ("source", "actor", "reason", "remainder", "superseded_by", "withdrawn_by")
 
-RunOption = Annotated[str | None, typer.Option("--run", metavar="RUN", help="Only the events of this run.")]
+RunOption = Annotated[str | None, typer.Option("--run", metavar="RUN", help="List only the events of this run.")]
 OperationOption = Annotated[
-    str | None, typer.Option("--operation", metavar="ID", help="Only the events of this operation.")
+    str | None, typer.Option("--operation", metavar="ID", help="List only the events of this operation.")
 ]
 KindOption = Annotated[
-    str | None, typer.Option("--kind", metavar="KIND", help="The object kind, for --state, --diff or --identity.")
+    str | None,
+    typer.Option("--kind", metavar="KIND", help="Select objects of this kind. Requires --state, --diff or --identity."),
 ]
 IdentityOption = Annotated[
     list[str] | None,
-    typer.Option("--identity", metavar="OBJECT", help=f"Only this object: {OBJECT_FORMS}."),
+    typer.Option("--identity", metavar="OBJECT", help=f"Show only this object. Identify the object by {OBJECT_FORMS}."),
 ]
 AfterOption = Annotated[
-    int, typer.Option("--after", metavar="POSITION", min=0, help="Only the events after this position.")
+    int, typer.Option("--after", metavar="POSITION", min=0, help="List only the events after this event number.")
 ]
-FromOption = Annotated[str | None, typer.Option("--from", metavar="WHEN", help="The first event to list.")]
-ToOption = Annotated[str | None, typer.Option("--to", metavar="WHEN", help="The last event or day to list.")]
+FromOption = Annotated[
+    str | None, typer.Option("--from", metavar="WHEN", help="Start the list at this event number, date or time.")
+]
+ToOption = Annotated[
+    str | None, typer.Option("--to", metavar="WHEN", help="End the list at this event number, date or time.")
+]
 StateOption = Annotated[bool, typer.Option("--state", help="Show the state of each object instead of events.")]
-StateAtOption = Annotated[str | None, typer.Option("--at", metavar="WHEN", help="The last event for --state.")]
+StateAtOption = Annotated[
+    str | None,
+    typer.Option(
+        "--at", metavar="WHEN", help="With --state, show the objects as they were at this event number, date or time."
+    ),
+]
 DiffOption = Annotated[
     tuple[str, str] | None,
-    typer.Option("--diff", metavar="WHEN WHEN", help="Show the objects that changed in between."),
+    typer.Option(
+        "--diff", metavar="WHEN WHEN", help="Show the objects that changed between two event numbers, dates or times."
+    ),
 ]
 LimitOption = Annotated[
     int | None,
@@ -102,7 +114,7 @@ def replay(
 ) -> None:
     """List the recorded events in order, or the object states that result from them.
 
-    WHEN is an event position, or an ISO 8601 date or time (UTC by default).
+    WHEN is an event's number in the log, or an ISO 8601 date or time (UTC by default).
     """
     _check_replay_options(context)
     check_export_options(context, export, url, branch)

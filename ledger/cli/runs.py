@@ -1,4 +1,7 @@
-"""The ``runs`` command, and the display of a run."""
+"""The ``runs`` command, and the functions that print a run's result and suggest the next command.
+
+A run is the execution of one plan. ``apply`` and ``sync`` also use these functions to print their results.
+"""
 
 from __future__ import annotations
 
@@ -66,7 +69,10 @@ COUNTS = ("planned", "applied", "skipped", "failed", "unknown", "not_attempted")
 MAX_ITEMS = 20
 """Maximum number of steps or retried operations to print."""
 
-runs = typer.Typer(help="List runs, newest first; `runs show RUN` shows one.", invoke_without_command=True)
+runs = typer.Typer(
+    help="List runs, newest first. A run is the execution of one plan. Use `runs show RUN` for details.",
+    invoke_without_command=True,
+)
 
 
 @runs.callback()
@@ -211,7 +217,7 @@ def _format_activity(run: Run) -> Iterator[Text]:
             line += f" about {run.progress.remaining_seconds:,} s to go"
         yield Text(line)
     elif run.freeze is not None and run.in_flight is None:
-        yield Text(f"  {run.freeze.describe()} The run goes on afterwards.", style="yellow")
+        yield Text(f"  {run.freeze.describe()} The run will continue after the freeze.", style="yellow")
     elif run.running:
         yield Text("  no active writer; the next writer will continue this run", style="yellow")
         if run.in_flight is not None:
@@ -273,7 +279,7 @@ def _describe_evidence(operation: OperationAttempts) -> str:
         return EFFECT_LABELS[operation.effect]
     if operation.outcome == "failed":
         return "proven to have written nothing"
-    return "may have written; the next writer checks that"
+    return "may have written; the next writer will check the result in Infrahub"
 
 
 def _format_omitted(total: int) -> Iterator[Text]:
@@ -292,9 +298,12 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
         target: The options with which the user has named the destination. The suggested commands repeat them.
     """
     if run.status == "deferred":
-        stderr.print(f"{run.message}\nThis run stays approved. The first pass after that one has ended proposes it.")
+        stderr.print(
+            f"{run.message}\nThis run stays approved. After the open Proposed Change is merged or closed, the next "
+            "pass will propose this run's changes."
+        )
         resume = f"apply-ledger resume {_format_selection(name, target)}"
-        print_next(f"{resume}   (resuming it then proposes it without a pass)")
+        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for a pass)")
         return
     if run.is_replaced and not run.is_pending:
         _print_replacement(run)
@@ -334,16 +343,16 @@ def _format_selection(name: str, target: Target) -> str:
 
 
 def suggest_successor(successor: str) -> str:
-    """Return the command that shows the run which now stands for a superseded one."""
+    """Return the command that shows the successor of a superseded run."""
     return f"apply-ledger show {successor}   (the successor of this superseded run)"
 
 
 def suggest_decisions(
     approval: Approval, labels: RequestLabels, name: str, target: Target, destination: Target
 ) -> list[str]:
-    """Return the commands that move a waiting, narrowed or rejected plan on. There are none in other states.
+    """Return the commands to suggest for a waiting, partly rejected or rejected plan. Other states have none.
 
-    They repeat ``target``, or have the run's whole ``destination`` if ``approve`` requires that.
+    The commands repeat ``target``. If the run may change its destination, they give the full ``destination`` instead.
     """
     if approval.remainder:
         return [f"apply-ledger show {approval.remainder}   (the rest of this plan)"]

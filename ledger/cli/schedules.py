@@ -1,4 +1,4 @@
-"""The commands ``status`` and ``syncs``."""
+"""The command ``status``, which shows the state of each sync, and ``syncs``, which controls scheduled syncs."""
 
 from __future__ import annotations
 
@@ -69,10 +69,12 @@ def list_syncs(context: typer.Context, output: OutputOption = OutputFormat.TABLE
 
 def show_status(
     context: typer.Context,
-    name: Annotated[str | None, typer.Argument(metavar="NAME", help="Only this sync, with its problems.")] = None,
+    name: Annotated[
+        str | None, typer.Argument(metavar="NAME", help="Show only this sync, and list its problems.")
+    ] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
-    """Show the state of each sync, and what waits for a person. With NAME, list the open problems of that sync."""
+    """Show the state of each sync, and what needs attention. With NAME, list the open problems of that sync."""
     if name is None:
         _show_all(context, output)
     else:
@@ -131,7 +133,7 @@ def _print_section(title: str, lines: Sequence[str]) -> None:
 
 @syncs.command(hidden=True)
 def show(context: typer.Context, name: NameArgument, output: OutputOption = OutputFormat.TABLE) -> None:
-    """Show one sync with its open problems, and since when each is open."""
+    """Show one sync with its unresolved problems, and when each problem first appeared."""
     settings = get_settings(context)
     status = call_app(context, lambda app: _read_one_status(app, name))
     write_result(status.model_dump(mode="json"), output, stream="syncs")
@@ -148,12 +150,12 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     for problem in status.problems:
         print_problem(problem, label=f"problem since {_format_value(problem.since)}", console=get_stdout_console())
     if not (status.url or status.schedule or status.error):
-        print_line(f"It has not run yet, according to {describe_ledger(settings)}.")
+        print_line(f"This sync has not run yet, according to {describe_ledger(settings)}.")
         print_next(f"apply-ledger sync {status.name}")
 
 
 async def _read_one_status(app: AppContext, name: str) -> SyncStatus:
-    """Return the status of a sync that the settings, the ledger or this folder has."""
+    """Return the status of a sync that is known from the settings, the ledger or the current folder."""
     from ledger.app.planning.selection import find_declared_sync  # `status` alone need not import the configuration.
     from producers.config_loader import list_configurations
 
@@ -182,7 +184,7 @@ async def _read_recorded_status(app: AppContext, name: str) -> SyncStatus:
         return status
     source = entry.read_source_name()
     if sum(other.read_source_name() == source for other in app.settings.sync) > 1:
-        return status  # The pass may be that of another entry.
+        return status  # The pass may belong to another entry.
     for recorded in await backend.list_syncs():
         if recorded.name == source and not recorded.schedule and entry.branch in (None, recorded.branch):
             return recorded.model_copy(update={"name": name})
@@ -190,7 +192,7 @@ async def _read_recorded_status(app: AppContext, name: str) -> SyncStatus:
 
 
 def _require_schedule_or_ledger(settings: Settings) -> None:
-    """Raise ``ConfigurationError`` if there is neither. A declared sync can be shown before its first pass."""
+    """Require a ledger unless a sync or server is configured. A declared sync can be shown before its first pass."""
     if not settings.sync and settings.server is None:
         require_ledger(settings)
 
@@ -210,7 +212,7 @@ def _format_value(value: object) -> object:
 
 
 def _list_tasks(settings: Settings, status: SyncStatus) -> list[str]:
-    """Return what keeps a sync from getting further until somebody acts, apart from its problems."""
+    """Describe everything about a sync that needs a person's action, except the sync's problems."""
     tasks = []
     for concern in status.concerns:
         tasks += _describe_concern(settings, status, concern)
@@ -267,7 +269,7 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         # Only the run directory lists these rows, and it is on the host that made the pass.
         is_elsewhere = settings.server and not (settings.cache_dir / str(status.last_plan)).is_dir()
         command = f"plan {status.name}" if is_elsewhere else f"show {status.last_plan}"
-        notes.append(f"{rows} without an object. See `apply-ledger {command} --detail`.")
+        notes.append(f"{rows} without an object in Infrahub to update. See `apply-ledger {command} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes
 
@@ -306,7 +308,7 @@ def describe_rejected_run(run_id: str) -> str:
 
 @syncs.command()
 def trigger(context: typer.Context, name: NameArgument) -> None:
-    """Ask a worker for a pass now."""
+    """Ask a worker to run a scheduled sync now."""
     call_operator_backend(context, lambda backend: backend.trigger_sync(name))
     print_line(f"A pass of {name} is queued.")
 
@@ -315,10 +317,17 @@ def trigger(context: typer.Context, name: NameArgument) -> None:
 def pause(
     context: typer.Context,
     name: NameArgument,
-    reason: Annotated[str, typer.Option("--reason", metavar="TEXT", help="Recorded, and shown during the pause.")] = "",
+    reason: Annotated[
+        str,
+        typer.Option(
+            "--reason",
+            metavar="TEXT",
+            help="The reason for the pause. It is recorded, and shown while the sync is paused.",
+        ),
+    ] = "",
     actor: ActorOption = None,
 ) -> None:
-    """Stop scheduling a sync. A committed run continues."""
+    """Pause a sync's schedule. Plans that are already committed are still applied."""
     call_operator_backend(context, lambda backend: backend.pause_sync(name, reason), actor=actor)
     print_line(f"Sync {name} is paused.")
 
@@ -336,4 +345,4 @@ def forget(context: typer.Context, name: NameArgument) -> None:
     from ledger.app.sync.schedules import forget_sync  # `status` need not import the sources.
 
     call_app(context, lambda app: forget_sync(app, name))
-    print_line(f"Removed the status of {name}. Its runs and claims remain.")
+    print_line(f"Removed the status of {name}. Its runs and its ownership of objects and fields remain.")

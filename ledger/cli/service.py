@@ -1,6 +1,7 @@
-"""The commands of the service: ``work``, ``up``, ``down``, ``migrate``, ``kafka``, ``serve`` and ``token``.
+"""The commands that run and administer the service.
 
-A command imports the worker, the web framework or the Kafka client only when it runs, because they are slow to load.
+These commands are ``work``, ``up``, ``down``, ``migrate``, ``kafka``, ``serve`` and ``token``. The worker, the web
+framework and the Kafka client are slow to load, so they are imported only inside the commands that need them.
 """
 
 from __future__ import annotations
@@ -44,18 +45,29 @@ from ledger.store.tokens import StoredToken
 if TYPE_CHECKING:
     from ledger.core.http_server import Certificate
 
-HostOption = Annotated[str, typer.Option("--host", metavar="HOST", help="Address of the dashboard and the API.")]
-PortOption = Annotated[
-    int, typer.Option("--port", metavar="PORT", min=0, max=65535, help="Port; 0 selects a free one.")
+HostOption = Annotated[
+    str, typer.Option("--host", metavar="HOST", help="The address on which the dashboard and the API listen.")
 ]
-LocalOption = Annotated[bool, typer.Option("--local", help="Disable authentication. Requires a loopback host.")]
+PortOption = Annotated[
+    int,
+    typer.Option("--port", metavar="PORT", min=0, max=65535, help="The port to listen on. Use 0 to pick a free port."),
+]
+LocalOption = Annotated[
+    bool, typer.Option("--local", help="Disable authentication. --host must be a loopback address.")
+]
 MetricsPortOption = Annotated[
     int | None,
     typer.Option(
-        "--metrics-port", metavar="PORT", min=0, max=65535, help="Port for /metrics, /healthz and /readyz. 0 picks one."
+        "--metrics-port",
+        metavar="PORT",
+        min=0,
+        max=65535,
+        help="Port for /metrics, /healthz and /readyz. Use 0 to pick a free port.",
     ),
 ]
-MetricsHostOption = Annotated[str, typer.Option("--metrics-host", metavar="HOST", help="Address for --metrics-port.")]
+MetricsHostOption = Annotated[
+    str, typer.Option("--metrics-host", metavar="HOST", help="The address on which the metrics server listens.")
+]
 
 DEFAULT_PORT = 8400
 MAX_TOKEN_DAYS = 3650
@@ -71,7 +83,7 @@ TOKEN_FIELDS = (
 )
 """All that is shown of a token, in any format."""
 
-kafka_commands = typer.Typer(help="Manage the topics for plan commits and ledger events.", no_args_is_help=True)
+kafka_commands = typer.Typer(help="Manage the Kafka topics for plan commits and ledger events.", no_args_is_help=True)
 token_commands = typer.Typer(help="Create, list and revoke tokens of the HTTP API.", no_args_is_help=True)
 
 
@@ -158,14 +170,19 @@ def _print_sample_syncs() -> None:
         name = json.dumps(str(config_file), ensure_ascii=False)
         lines += ["", "[[sync]]", f"config_file = {name}", 'schedule = "*/5 * * * *"']
     if lines:
-        stderr.print("No sync is scheduled. To run those of this folder, press Ctrl-C, paste this, and run up again:")
+        stderr.print(
+            "No sync is scheduled. To schedule the syncs in this folder, press Ctrl-C, paste the following lines, "
+            "and run `up` again:"
+        )
         for line in ("cat >> apply-ledger.toml <<'END'", *lines, "END"):
             stderr.print(line, no_wrap=True)
 
 
 def down(
     context: typer.Context,
-    force: Annotated[bool, typer.Option("--force", help="Stop it even if other processes are using it.")] = False,
+    force: Annotated[
+        bool, typer.Option("--force", help="Stop the database even if other processes are using it.")
+    ] = False,
 ) -> None:
     """Stop the embedded database. Its data is kept, and the next command starts it again."""
 
@@ -182,7 +199,7 @@ def migrate(
         bool, typer.Option("--status", help="Show the state of the database and its schema without changing them.")
     ] = False,
 ) -> None:
-    """Update the schema of the ledger's database. An external server needs APPLY_LEDGER_ADMIN_DSN."""
+    """Update the schema of the ledger's database. For an external PostgreSQL server, set APPLY_LEDGER_ADMIN_DSN."""
     call_app(context, _print_status if status else _migrate)
 
 
@@ -206,7 +223,7 @@ async def _print_status(app: Context) -> None:
     if schema.missing:
         print_next("apply-ledger migrate")
     else:
-        stderr.print("It is up to date.")
+        stderr.print("The schema is up to date.")
 
 
 def _print_embedded_status(app: Context) -> None:
@@ -240,7 +257,12 @@ def serve(
     host: HostOption = "127.0.0.1",
     port: PortOption = DEFAULT_PORT,
     local: LocalOption = False,
-    read_only: Annotated[bool, typer.Option("--read-only", help="Reject all commands and decisions.")] = False,
+    read_only: Annotated[
+        bool,
+        typer.Option(
+            "--read-only", help="Refuse all requests that would change something, such as commits and approvals."
+        ),
+    ] = False,
     certificate: Annotated[
         Path | None, typer.Option("--tls-certificate", metavar="FILE", help="PEM file with the certificate chain.")
     ] = None,
@@ -285,7 +307,7 @@ def _publish_url(settings: Settings, url: str) -> Iterator[None]:
         yield
     finally:
         with suppress(OSError):
-            if file.read_text(encoding="utf-8") == url:  # Otherwise it is that of a later server.
+            if file.read_text(encoding="utf-8") == url:  # Otherwise, a later server has written its own URL.
                 file.unlink()
 
 
@@ -335,18 +357,24 @@ def create_token(
         typer.Option(
             "--role",
             metavar="ROLE",
-            help="reader: view runs; auditor: also events; operator: commit; approver: approve; trigger: webhooks.",
+            help="The token's role. A `reader` can view runs, and an `auditor` can also read events. An `operator` "
+            "can commit plans, and an `approver` can approve them. A `trigger` token can only start a scheduled "
+            "sync, for example from a webhook.",
         ),
     ],
     days: Annotated[
         float | None,
         typer.Option(
-            "--expires-in", metavar="DAYS", min=0.001, max=MAX_TOKEN_DAYS, help="Days until it expires; default: never."
+            "--expires-in",
+            metavar="DAYS",
+            min=0.001,
+            max=MAX_TOKEN_DAYS,
+            help="The number of days until the token expires. By default, it never expires.",
         ),
     ] = None,
     sources: Annotated[
         list[str] | None,
-        typer.Option("--source", metavar="SOURCE", help="Let it act only for this source. Repeat it for several."),
+        typer.Option("--source", metavar="SOURCE", help="Allow the token to act only for this source. Repeatable."),
     ] = None,
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
@@ -357,7 +385,7 @@ def create_token(
     if len(roles) > 1:
         raise UsageError(
             "A token has one role, but --role is given several times.",
-            next_action="create a token with a name of its own for each role",
+            next_action="create a separate token for each role, and give each token a different name",
         )
     [role] = roles
     actor = get_current_user()
@@ -377,7 +405,7 @@ def create_token(
     if output is OutputFormat.TABLE:
         typer.echo(token.text)
         stderr.print(f"Created {role.value} token {token.token_id} for {name}, valid until {expires_at or 'revoked'}.")
-        stderr.print("Store it securely. It cannot be shown again.", style="yellow")
+        stderr.print("Store the token securely. It cannot be shown again.", style="yellow")
 
 
 @token_commands.command("list", short_help="List tokens.")
@@ -426,7 +454,13 @@ def _describe_actor(actor: str | None, login: str | None) -> str:
 @token_commands.command("revoke", short_help="Revoke a token.")
 def revoke_token(
     context: typer.Context,
-    id_or_name: Annotated[str, typer.Argument(help="A token's ID, or a name for all of its tokens.", metavar="TOKEN")],
+    id_or_name: Annotated[
+        str,
+        typer.Argument(
+            help="The ID of the token to revoke. Give a name instead to revoke all tokens with that name.",
+            metavar="TOKEN",
+        ),
+    ],
 ) -> None:
     """Revoke a token immediately. It stays in the list, because events refer to it."""
     for token in call_app(context, lambda app: tokens.revoke_token(app, id_or_name, actor=get_current_user())):

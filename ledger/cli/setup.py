@@ -1,4 +1,4 @@
-"""The commands that set up an installation: ``init`` and ``doctor``."""
+"""The setup commands: ``init`` generates the configuration of a sync, and ``doctor`` checks the installation."""
 
 from __future__ import annotations
 
@@ -53,7 +53,10 @@ from producers.scaffold.pipeline import Choices, Scaffold
 from producers.scaffold.report import describe_offer, format_counts
 
 _DIFF_STYLES = {"+": "green", "-": "red", "@": "cyan"}
-_NOT_CHECKED = "Infrahub did not check the extension, because it has no schema check for this account, or was busy."
+_NOT_CHECKED = (
+    "Infrahub did not check the extension to its schema. "
+    "Either the schema check is not available to this account, or Infrahub was busy."
+)
 _LABELS = {"ok": ("ok    ", "green"), "warning": ("warn  ", "yellow"), "failed": ("FAIL  ", "bold red")}
 _PAIRS_WIDTH = 120
 _MAX_COLUMN_WIDTH = 30
@@ -63,11 +66,15 @@ _MAX_PROBLEM_ROWS = 20
 def init(
     context: typer.Context,
     path: Annotated[
-        Path | None, typer.Argument(metavar="[PATH]", help="A file or a folder to read. The suffix gives the format.")
+        Path | None,
+        typer.Argument(metavar="[PATH]", help="A file or a folder to read. The file extension determines the format."),
     ] = None,
     source: Annotated[
         Literal["netbox", "nautobot", "csv", "json", "jsonl", "xlsx", "yaml"] | None,
-        typer.Option("--source", help="The system or the format to read. Default: that of PATH, or netbox."),
+        typer.Option(
+            "--source",
+            help="The system or the format to read. Default: the format of PATH, or netbox if you give no PATH.",
+        ),
     ] = None,
     source_setting: Annotated[
         list[str] | None,
@@ -76,7 +83,9 @@ def init(
     name: Annotated[
         str | None,
         typer.Option(
-            "--name", metavar="NAME", help="The name of the sync. Default: after the source's host, file or folder."
+            "--name",
+            metavar="NAME",
+            help="The name of the sync. By default, the sync is named after the source's host, file or folder.",
         ),
     ] = None,
     config_file: Annotated[
@@ -84,36 +93,57 @@ def init(
         typer.Option(
             "--config-file",
             metavar="FILE",
-            help="The file to create or update. Default: config.yml, or NAME.yml for a further sync.",
+            help="The file to create or update. Default: config.yml, or NAME.yml for an additional sync.",
         ),
     ] = None,
     url: Annotated[
         str | None,
-        typer.Option("--url", metavar="URL", help="The destination. Default: INFRAHUB_ADDRESS, then the settings."),
+        typer.Option(
+            "--url",
+            metavar="URL",
+            help="The Infrahub server. Default: INFRAHUB_ADDRESS if set, otherwise the server in the settings.",
+        ),
     ] = None,
-    branch: Annotated[str | None, typer.Option("--branch", metavar="BRANCH", help="Branch of the destination.")] = None,
+    branch: Annotated[
+        str | None, typer.Option("--branch", metavar="BRANCH", help="The Infrahub branch to sync to.")
+    ] = None,
     no_extension: Annotated[
-        bool, typer.Option("--no-extension", help="Fit the schema as it is, instead of writing schema-extension.yml.")
+        bool,
+        typer.Option(
+            "--no-extension",
+            help="Use only the kinds and fields that Infrahub already has, and do not write schema-extension.yml.",
+        ),
     ] = False,
     pair: Annotated[
         list[str] | None,
         typer.Option(
-            "--pair", metavar="TABLE=KIND", help="The kind for a table or an endpoint. KIND can also be new or none."
+            "--pair",
+            metavar="TABLE=KIND",
+            help="Map a source table or API endpoint to this Infrahub kind. Use TABLE=new to create a new kind, or "
+            "TABLE=none to skip the table.",
         ),
     ] = None,
     create: Annotated[
-        bool, typer.Option("--create", help="Let a file create objects, even if its rows match existing ones.")
+        bool,
+        typer.Option(
+            "--create", help="Let the sync create objects from a file, even if the file's rows match existing objects."
+        ),
     ] = False,
     add: Annotated[
         list[str] | None,
         typer.Option(
             "--add",
             metavar="COLUMN[=FIELD]|TABLE",
-            help="Map this column of a file, with a new field if needed, or a table that init offers on request.",
+            help="Add a file's column to the mapping, with a new Infrahub field if needed. You can also add a table "
+            "that `init` lists as mapped only on request.",
         ),
     ] = None,
     update: Annotated[
-        bool, typer.Option("--update", help="Add what is new to the existing files, keep your edits, and show a diff.")
+        bool,
+        typer.Option(
+            "--update",
+            help="Update the generated files with new tables and fields, and show a diff. Your own edits are kept.",
+        ),
     ] = False,
 ) -> int:
     """Read a source and Infrahub, and write the configuration of a sync and a schema extension for you to review.
@@ -136,7 +166,7 @@ def init(
     if update:
         if path or source or url or (name and config_file):
             raise UsageError(
-                "An update takes the source and the destination from the sync's file.",
+                "With --update, the source and the destination are read from the sync's configuration file.",
                 next_action="omit the path, --source and --url, and give either --name or --config-file",
             )
         _update(context, options)
@@ -230,13 +260,16 @@ def _update(context: typer.Context, options: InitOptions) -> None:
     for line in result.diff.splitlines():
         print_line(line, _DIFF_STYLES.get(line[0], ""), no_wrap=True)
     if result.conflicts and not result.had_lock:
-        print_warning(f"{get_lock_path(config_file)} was missing, so all that the files had counts as yours.")
+        print_warning(
+            f"{get_lock_path(config_file)} was missing, so everything in the existing files is treated as your own "
+            "edit."
+        )
     for warning in (*result.conflicts, *result.omissions, *map(escape_text, result.warnings)):
         print_warning(warning)
     if result.had_examples:
         print_warning(
             f"Removed the example values of unmapped columns from the comments of {config_file} and its lock file. "
-            "If one was a secret, change it, because version control may still have it."
+            "If any example value was a secret, change that secret, because it may still be in version control."
         )
     if not result.is_checked and not result.is_sandbox:
         print_warning(_NOT_CHECKED)
@@ -305,7 +338,9 @@ def _print_pairs(scaffold: Scaffold) -> None:
     for pair in new:
         if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
             print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
-    print_line("If a table has the wrong kind, remove the files that init created and run it with --pair 'TABLE=KIND'.")
+    print_line(
+        "If a table has the wrong kind, remove the files that init created and run init again with --pair 'TABLE=KIND'."
+    )
     print_line("'TABLE=new' gives the table a kind of its own, and 'TABLE=none' leaves it out.")
 
 
@@ -349,12 +384,12 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
         kinds = format_counts(report.unmatched)
         print_warning(
             f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
-            "rename them on one side first. Otherwise the sync creates them again."
+            "rename them in Infrahub or in the source first. Otherwise the sync creates them again."
         )
 
 
 def _print_problem_rows(problem: Problem, *, limit: int) -> None:
-    """Print a problem, and the rows up to a limit that are not among its examples."""
+    """Print a problem with its examples, and then further affected rows, up to ``limit`` rows in total."""
     print_problem(problem, console=get_stdout_console())
     for finding in problem.occurrences[len(problem.examples) : limit] if problem.count > 1 else ():
         print_line(f"  Also: {finding.message}")
@@ -377,7 +412,7 @@ def _print_columns(scaffold: Scaffold) -> None:
         name = "Each file of the folder" if entry.row_set == "." else entry.row_set
         kind = f"{entry.kind.kind}, a new kind" if entry.kind.kind in scaffold.new_kinds else entry.kind.kind
         if entry.is_update_only:
-            print_line(f"{name} only updates {kind}. To create too, start over with --create.", "bold")
+            print_line(f"{name} only updates {kind}. To also create objects, start over with --create.", "bold")
         else:
             print_line(f"{name} creates and updates {kind}.", "bold")
 
@@ -432,7 +467,7 @@ def _print_adding(result: InitResult, options: InitOptions) -> None:
     if not examples:
         print_line(f"To map another column, run `{shlex.join(command)}` with --add COLUMN=FIELD.")
     else:
-        print_line("To map another column, add it. For a field that exists, give COLUMN=FIELD:")
+        print_line("To map another column, use --add COLUMN. To map it to an existing field, use --add COLUMN=FIELD:")
         print_line(f"  {shlex.join([*command, '--add', examples[0]])}", no_wrap=True)
 
 
@@ -484,7 +519,7 @@ def _suggest_folder(path: Path, source: str) -> None:
 def _print_next_steps(result: InitResult, options: InitOptions) -> None:
     _print_adding(result, options)
     if not result.scaffold.files:
-        print_line("Free text, such as comments, is synced too, and the ledger keeps every synced value for good.")
+        print_line("Free text, such as comments, is synced too, and the ledger keeps every synced value permanently.")
     if result.extension_file is None:
         print_line(f"Created {result.config_file}. Review it.", "bold")
     else:
@@ -496,7 +531,9 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
 
 @with_option_groups
 def doctor(context: typer.Context, selection: SourceOptions, output: OutputOption = OutputFormat.TABLE) -> int:
-    """Check the destinations, syncs, receivers, ledger and Kafka. Nothing is written, and no secret is shown.
+    """Check Infrahub, the syncs, the notification receivers, the ledger and Kafka.
+
+    Nothing is written, and no secret is shown.
 
     To test one sync, such as `netbox`, run `doctor netbox`. The report then also lists the objects and columns that the
     sync's mapping leaves out.

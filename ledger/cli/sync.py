@@ -1,4 +1,4 @@
-"""The ``sync`` command."""
+"""The ``sync`` command, which creates a plan, asks for confirmation and applies the plan."""
 
 from __future__ import annotations
 
@@ -88,15 +88,17 @@ def sync(
     output: OutputOption = OutputFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> int:
-    """Plan, show the summary, ask for confirmation, and apply. If nothing is new, nothing is written or committed.
+    """Compare a source with Infrahub, show the changes, ask for confirmation, and apply them.
+
+    If nothing has changed, nothing is written or committed.
 
     If this sync has a [[sync]] table in apply-ledger.toml, that table gives the defaults for --url, --branch, --propose
     and --continue-on-error.
 
     To delete objects that have left the source, add --prune.
 
-    Changes that look like an accident, such as deleting most devices, need a separate confirmation. --yes does not give
-    it: those changes wait for `approve`, and the exit code is 7.
+    Changes that look like an accident, such as deleting most devices, need a separate confirmation. With --yes, those
+    changes wait for `approve`, and the exit code is 7.
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
         Prompts,
@@ -130,7 +132,7 @@ def sync(
 
 
 class _Dialogue:
-    """What ``sync`` prints and asks in the course of a pass."""
+    """The output and the confirmation prompts of one ``sync`` pass."""
 
     def __init__(self, settings: Settings, view: PlanView, *, is_attended: bool, propose: bool) -> None:
         self.stop, self.detach = asyncio.Event(), asyncio.Event()
@@ -219,14 +221,21 @@ class _Dialogue:
     def _suggest_next_step(self, result: SyncResult, run: Run, target: Target) -> None:
         plan = result.plan
         if run.state is RunState.WAITING and run.run_id not in [part.run_id for part in plan.parts]:
-            stderr.print(f"Run {run.run_id} already has the held changes, so there is no second request.")
+            stderr.print(
+                f"Run {run.run_id} is already waiting for approval of these changes, so there is no second request."
+            )
             if plan.held_part is not None and run.planned > plan.held_part.operations_count:
-                print_warning(f"It also has other changes. Before approving it, see `apply-ledger show {run.run_id}`.")
+                print_warning(
+                    "The waiting run also has other changes. Before you approve the run, see "
+                    f"`apply-ledger show {run.run_id}`."
+                )
         sync_name = plan.run_dir.parent.name
         plan_command = get_replan_command(self._settings.cache_dir, plan.run)
         print_advice(self._settings, run, f"{sync_name}/{run.run_id}", plan_command, target)
         if run.failure is not None and run.failure.is_about_write and plan.is_repeatable:
-            stderr.print("With --continue-on-error, `sync` reports such a write as a problem and applies the rest.")
+            stderr.print(
+                "With --continue-on-error, `sync` reports the failed write as a problem and applies the other changes."
+            )
 
 
 def _print_omissions(plan: Plan) -> None:

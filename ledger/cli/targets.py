@@ -1,4 +1,7 @@
-"""The options that select a destination. They are apart from the others, because they import the Infrahub client."""
+"""The options that select an Infrahub server and branch.
+
+These options are kept out of ``ledger.cli.options``, so that importing that module does not load the Infrahub client.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,9 @@
-"""The changed fields of a resource, their description in a review, and groups of equal changes.
+"""Functions that describe how a plan changes the fields of an object.
 
-A review has no schema, so the name of a field decides whether its value is masked (G12).
+Long values are shown as diffs. Identical changes to many objects are grouped, so that a large plan stays readable.
+
+Secret values must be masked (guarantee G12). Infrahub's schema is not available during a review, so secret fields are
+recognised by their names.
 """
 
 from __future__ import annotations
@@ -60,7 +63,7 @@ class FieldChange:
 
     @property
     def is_to_same_name_peer(self) -> bool:
-        """Whether a link moves to the object that takes over the name of its peer, so that both values look alike."""
+        """Whether a link moves to a different object with the same name, so that the old and new values look alike."""
         if self.observed is NOT_RECORDED:
             return False
         return has_peers(self.desired) and same_bytes(self.observed, self.desired)
@@ -91,7 +94,7 @@ def get_field_changes(resource: Resource) -> list[FieldChange]:
 
 
 def get_steps(resource: Resource) -> list[tuple[PlannedOperation, dict[str, Any]]]:
-    """Return each write of a resource that takes several, in order, with the values that it sets."""
+    """Return a resource's writes in order, each with its values. The list is empty if there is only one write."""
     main = resource.operation
     if main is None or not resource.steps:
         return []

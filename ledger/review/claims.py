@@ -1,8 +1,13 @@
-"""The part of a review that comes from a plan's claims, and not from its coverage report.
+"""Functions that add changes of ownership to the review of a plan.
 
-Suppose that a plan forces the site of sw1 and of sw2, and that its report has a conflict only for sw1. It may have been
-made by hand, or divided so that the other line is in another plan. The writer goes by the claims, so the review adds
-the conflict of sw2 from there. A plan therefore cannot take over a field unseen.
+A review is mostly built from the plan's *coverage report*, a file that describes each object for the reviewer. The
+writer takes ownership changes from a different file, the plan's *claims*, which lists the values that the source
+supplies. The two files can disagree if a plan was written by hand, or was split into several plans.
+
+For example, suppose that the claims take over the ``site`` field of sw1 and sw2 from another source. The coverage
+report mentions only sw1. This module adds the conflict on sw2 to the review, so that the reviewer sees both takeovers.
+
+The module also adds ownership releases that are waiting for approval.
 """
 
 from __future__ import annotations
@@ -21,7 +26,7 @@ from ledger.plan.saved import Resource
 def add_forced_claims(
     resources: Sequence[Resource], claims: Iterable[ClaimChange] | None, kind: str | None = None
 ) -> list[Resource]:
-    """Return ``resources``, and one more for each object of ``kind`` with forced fields that they do not show."""
+    """Return ``resources``, plus a resource for each object of ``kind`` whose forced fields are not yet shown."""
     shown = _collect_forced_fields(resources)
     added = []
     for change in claims or ():
@@ -36,7 +41,7 @@ def add_forced_claims(
 
 
 def add_held_losses(resources: Sequence[Resource], claims: Iterable[ClaimChange]) -> list[Resource]:
-    """Return ``resources``, and one more for each held loss. That takes the place of the object's recorded delete."""
+    """Return ``resources``, plus a resource for each held release, which replaces the object's recorded delete."""
     losses: dict[str, Resource] = {}
     in_grace: set[str | None] = {resource.destination_id for resource in resources if resource.due_at}
     for change in claims:

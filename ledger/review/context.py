@@ -1,4 +1,8 @@
-"""What a review displays alongside a plan: its inputs, and what the ledger knows about it."""
+"""Background information that a review shows alongside a plan.
+
+``PlanOrigin`` describes the plan's inputs, such as the configuration file. ``ReviewContext`` holds information from the
+ledger, such as whether the plan has been committed or approved.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +24,13 @@ class ReviewContext:
     """The ledger's view of a plan. All fields are empty if no ledger is available.
 
     Attributes:
-        stale: Findings about what has changed in the ledger since planning, for which the writer would refuse the plan.
+        stale: The changes in the ledger since planning that would make the writer refuse the plan.
         position: The position of the destination's last event.
         committed: Whether the run has been committed.
         approval: The run's request for approval, if it has one.
         rejected: The targets of the changes whose rejection still holds.
         outdated: A warning that the source may no longer ask for the waiting changes.
-        successor: The run that now stands for this one, if its request is superseded.
+        successor: The run that replaced this run, if the request was superseded.
         other_destination: Where the committed run writes, if the plan names another destination or none.
     """
 

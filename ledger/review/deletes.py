@@ -1,4 +1,4 @@
-"""How a review orders and names executed deletes."""
+"""Helpers that sort, count and name the objects that a plan deletes, for display in a review."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def format_kinds(objects: Iterable[RemovedObject]) -> str:
 
 
 def format_member(item: RemovedObject) -> str:
-    """Name an object that goes with another. A derived one has no key, but its name is enough beside its object."""
+    """Name an object in a cascade. A derived object, such as an artifact, has no key, so its name is used."""
     if item.kind in DERIVED_KINDS and "name" in item.values:
         return format_object(item.kind, {"name": item.values["name"]})
     return format_object(item.kind, item.identity)

@@ -1,4 +1,4 @@
-"""The JSON form of a review. Secret values are masked, and nothing is truncated."""
+"""The JSON output of ``apply-ledger show``. Secret values are masked, and nothing is truncated."""
 
 from __future__ import annotations
 

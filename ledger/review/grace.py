@@ -1,4 +1,8 @@
-"""The list of the objects that are in their grace period, in a review and in the status of a sync."""
+"""Functions that list the objects whose deletion is postponed by a grace period.
+
+With the ``prune_after`` setting, an object that disappears from its source is deleted only after a delay, called the
+grace period. The list appears in the review of a plan and in the status of a sync.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +17,7 @@ from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import split_numbers
 from ledger.review.printer import Printer
 
-_TITLE = "Left alone ({:,}): in a grace period. These objects are pruned when they are due."
+_TITLE = "Left alone ({:,}): in a grace period. These objects are pruned when their grace period ends."
 
 
 def print_grace(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], *, detail: bool) -> None:

@@ -1,4 +1,8 @@
-"""Which changes of a plan each cause of its holds means."""
+"""Functions that group a plan's changes by the reason why they need approval.
+
+Such a reason is called a *hold*. For example, a plan may have one hold because it deletes most devices, and another
+hold because it overwrites a manual edit. A review lists the affected changes under each hold.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +19,7 @@ class HeldChanges(NamedTuple):
     Attributes:
         label: Such as "source changed".
         reason: A clause that completes "They are held, because ...".
-        changes: Empty if the plan does not say which they are, as for a hold that the writer has added.
+        changes: The held changes. Empty if the plan does not identify them, as when the writer added the hold.
     """
 
     label: str
@@ -24,7 +28,7 @@ class HeldChanges(NamedTuple):
 
 
 def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[HeldChanges]:
-    """Return a group for each label of some holds. A change is in every group that holds it, in the given order."""
+    """Group ``changes`` by hold label, keeping their order. A change with several holds is in several groups."""
     groups = {}
     for label in dict.fromkeys(hold.label for hold in holds):
         reason = " and ".join(hold.reason for hold in holds if hold.label == label)

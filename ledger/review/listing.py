@@ -1,4 +1,4 @@
-"""The changes of a plan as a list that can be filtered, for the HTTP API and the dashboard."""
+"""A searchable list of a plan's changes, for the HTTP API and the dashboard."""
 
 from __future__ import annotations
 
@@ -47,18 +47,25 @@ class FieldDiff(BaseModel):
     field: str
     old: str | None = None
     new: str | None = None
-    diff: Sequence[str] = Field(default=(), description="The lines or peers that differ, shortened.")
+    diff: Sequence[str] = Field(
+        default=(), description="The lines of text or the linked objects that differ. A long diff is truncated."
+    )
     warning: str | None = None
-    edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
+    edit_author: EditAuthor | None = Field(
+        default=None, description="The author of the manual edit that set the old value, according to the plan."
+    )
 
 
 class HoldSummary(BaseModel):
-    """One cause of a plan's holds, and the changes that it means."""
+    """One reason why a plan needs approval, and the changes that this reason applies to."""
 
-    label: str = Field(description="Such as `source changed`. As the `text` of a filter, it finds these changes.")
+    label: str = Field(
+        description="A short name for the reason, such as `source changed`. To list the affected changes, pass this "
+        "label as the `text` filter."
+    )
     reason: str
-    count: int = Field(description="The number of its changes. 0 if it concerns the plan as a whole.")
-    examples: list[str] = Field(description="The kinds and names of the first of them.")
+    count: int = Field(description="The number of affected changes, or 0 if the reason applies to the plan as a whole.")
+    examples: list[str] = Field(description="The kinds and names of the first few affected objects.")
 
 
 class ObjectChange(BaseModel):
@@ -66,31 +73,46 @@ class ObjectChange(BaseModel):
 
     action: Category
     kind: str
-    name: str = Field(description="The name that a person would say, such as `Juniper / MX80`.")
+    name: str = Field(description="The object's display name, such as `Juniper / MX80`.")
     identity: dict[str, Any]
     node_id: str | None
-    ordinals: Sequence[int] = Field(description="The operations on this object, the main one first.")
-    outcome: str | None = Field(default=None, description="Null until the run has started.")
-    target: str | None = Field(description="The key by which a rejection names this write or release.")
-    hold: Literal[HoldCause, "dependant"] | None = Field(
-        description="The rule or guard that holds the change, or `dependant` if it only needs another held change."
+    ordinals: Sequence[int] = Field(
+        description="The zero-based indexes of this object's operations in the plan. The main operation comes first."
     )
-    hidden_holds: Sequence[HoldCause] = Field(default=(), description="The other guards that hold it.")
+    outcome: str | None = Field(
+        default=None, description="The result of the change, or null if the run has not started."
+    )
+    target: str | None = Field(description="The ID of this change. Use it to reject the change individually.")
+    hold: Literal[HoldCause, "dependant"] | None = Field(
+        description="The reason why the change needs approval. `dependant` means that the change waits only because "
+        "it depends on another waiting change."
+    )
+    hidden_holds: Sequence[HoldCause] = Field(
+        default=(), description="Any further reasons why the change needs approval, in addition to `hold`."
+    )
     rejected: bool = Field(default=False, description="Whether a person has rejected this change of the plan.")
     is_branch_agnostic: bool = Field(description="Whether a write to a branch takes effect on all branches.")
-    disposition: Disposition | None = Field(default=None, description="The word for the actions `skip` and `kept`.")
+    disposition: Disposition | None = Field(
+        default=None, description="Why the change is not applied, if `action` is `skip` or `kept`."
+    )
     reason: str | None
     fields: list[FieldDiff]
-    also_sent: list[FieldDiff] = Field(description="The fields that an update sends without reporting a change.")
+    also_sent: list[FieldDiff] = Field(
+        description="The fields that an update also sends to Infrahub, although the plan does not list them as changed."
+    )
     conflicts: list[str]
     cascade: list[str] = Field(description="The other objects that a delete removes.")
-    cascade_summary: str = Field(description="Their numbers by kind, such as `48 InterfacePhysical`.")
+    cascade_summary: str = Field(
+        description="The number of objects of each kind in `cascade`, such as `48 InterfacePhysical`."
+    )
     provider: str | None = Field(default=None, description="The type of the source, such as `netbox`.")
     cascade_edits: list[list[SourceEdit]] = Field(
-        default_factory=list, description="Who deleted each object of `cascade` in the source, in the same order."
+        default_factory=list,
+        description="For each object in `cascade`, the source's record of who deleted the object. Both lists have "
+        "the same order.",
     )
     source_edits: list[SourceEdit] = Field(
-        default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
+        default_factory=list, description="The source's record of who changed the row, with the oldest edit first."
     )
 
 
@@ -147,7 +169,7 @@ class ChangeList:
         return group_changes(self._resources)
 
     def summarise_holds(self, holds: Sequence[Hold]) -> list[HoldSummary]:
-        """Return which changes each cause of the plan's holds means."""
+        """Return a summary of the affected changes for each cause of the plan's holds."""
         summaries = []
         for label, reason, changes in group_by_cause(holds, self._resources if holds else ()):
             examples = [format_object(change.kind, change.identity) for change in changes[:_MAX_HELD_EXAMPLES]]
@@ -159,7 +181,7 @@ class ChangeList:
     ) -> list[Resource]:
         """Return the resources that have the kind and the category, and contain every word of ``text``.
 
-        ``holds`` are those of the plan. The text also finds a change by the label of its hold.
+        ``holds`` are the plan's holds. The text also finds a change by the label of its hold.
         """
         resources = self._by_category.get(category, []) if category else self._resources
         if kind:
@@ -174,9 +196,9 @@ class ChangeList:
         operations = [resource.operation, *resource.steps] if resource.operation else []
         also_sent = get_other_sent_fields(resource)
         is_write = resource.target is not None and resource.operation is not None
-        # In a held plan, a write without a cause of its own is there because it needs another one.
+        # In a held plan, a write without a cause of its own is there because it depends on another held change.
         is_dependent = self._is_held and is_write and resource.hold is None
-        # The line of a claim without a write is made up for display, and has neither edits nor providers.
+        # The line of a claim without a write exists only for display, and has neither edits nor providers.
         line = resource.line
         edited_line = line if line and (line.source_edits or line.cascade_edits) else None
         cascade_edits = edited_line.cascade_edits if edited_line else {}

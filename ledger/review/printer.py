@@ -1,4 +1,4 @@
-"""Buffered, indented output on a rich console."""
+"""A printer that indents and wraps the lines of a plan review, and writes them to the console in batches."""
 
 from __future__ import annotations
 

@@ -1,7 +1,14 @@
-"""The text forms of a review, which arrange the same sections: short or complete for a terminal, and as Markdown.
+"""Functions that render a plan as text for a reviewer.
 
-Each action has a sign as well as a colour. Text from the plan is always escaped and never treated as markup. In
-Markdown, it appears only in code blocks, where it cannot format, link to or mention anything.
+There are three layouts, which are built from the same sections:
+
+- ``render_changes`` prints a short review at a terminal.
+- ``render_review`` prints a complete review at a terminal.
+- ``render_markdown`` returns Markdown, for example for a pull request.
+
+Each action has a symbol as well as a colour, such as a green ``+`` for a new object. Text from the plan is always
+escaped, and is never treated as markup. In Markdown, such text appears only in code blocks, so it cannot add
+formatting, links or @mentions.
 """
 
 from __future__ import annotations
@@ -69,7 +76,7 @@ def render_changes(
     printer = Printer(console)
     resources = saved.resources(unchanged=False)
     problems = origin.problems if origin else ()
-    # Open conflicts and blocked deletes are problems too. The section on problems stands for them.
+    # Open conflicts and blocked deletes are problems too. The section on problems already covers them.
     lists_each_object = detail or not problems
     print_writes(printer, resources, detail=detail)
     print_deletes(printer, resources, detail=detail)
@@ -139,7 +146,7 @@ def render_review(  # noqa: PLR0913 - Each option of `show` is a keyword argumen
     print_undone_edits(printer, resources, detail=detail)
     problems = origin.problems if origin else ()
     changes = [item for item in resources if unchanged or item.action != "none"]
-    if problems and not detail:  # The section on problems stands for the objects that have them.
+    if problems and not detail:  # The section on problems already covers the affected objects.
         changes = [item for item in changes if not item.has_problem]
     print_changes(printer, changes, detail=detail, with_tiers=verbose)
     print_recorded_deletes(printer, saved, resources, detail=detail)
@@ -162,7 +169,7 @@ MAX_BYTES = 60_000
 _RESERVED_BYTES = 5_000
 """The room that a long section leaves for each later one."""
 _MAX_RESOURCES = 5_000
-"""More cannot fit, so they are not rendered."""
+"""The maximum number of resources to render in a section. More would not fit into ``MAX_BYTES``."""
 _SIGN = re.compile(r"(?m)^( {1,8})([-+!]) ")
 """A sign after its indent. Lines of a text value are indented further, and may start with a dash of their own."""
 _TRUNCATED = "\n**This list is incomplete.** Run `apply-ledger show RUN --detail` to see all of it.\n"

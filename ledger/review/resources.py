@@ -1,6 +1,8 @@
-"""The lists of a terminal review: changes, deletes, conflicts, protected values and held changes.
+"""The sections of a plan review that list individual objects.
 
-With ``detail``, a list is complete and shows fields. Without it, a list ends after :data:`SUMMARY_LIMIT` entries.
+The sections cover creates, updates, deletes, conflicts, overwritten values and changes that need approval. By default,
+most lists are truncated after :data:`SUMMARY_LIMIT` entries. The ``detail`` argument asks for complete lists with field
+values.
 """
 
 from __future__ import annotations
@@ -50,7 +52,7 @@ from ledger.review.summary import SIGNS, STYLES
 
 BRANCH_AGNOSTIC_WARNING = (
     "Branch-agnostic objects and fields change on the default branch at once, without a merge. Deleting this branch "
-    "does not undo that, and a revert on it cannot delete such objects."
+    "does not undo that, and a revert on this branch cannot delete such objects."
 )
 SUMMARY_LIMIT = 20
 
@@ -60,7 +62,7 @@ _MAX_GROUP_EXCERPT_LINES = 6
 _MAX_REASON_LENGTH = 400
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "open": ("Conflicts ({:,}): a problem, because another source owns the field", "bold yellow"),
-    "changed": ("Conflicts ({:,}): left alone, because they have changed since the run", "bold yellow"),
+    "changed": ("Conflicts ({:,}): left alone, because the values have changed since the run", "bold yellow"),
     "forced": ("Conflicts taken over with --force-conflicts ({:,})", "bold red"),
     "chosen": ("Conflicts taken over by a person's choice ({:,})", "bold"),
     "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
@@ -133,7 +135,7 @@ def print_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bo
 
 
 def print_skipped(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
-    """Print the skipped objects under their words, with reasons, apart from those that another section explains."""
+    """Print the skipped objects with reasons, grouped by disposition. Omit objects that another section explains."""
     lines: dict[Disposition | None, list[str]] = defaultdict(list)
     for resource in resources:
         is_counted_in_problem = resource.has_problem and not detail
@@ -510,10 +512,10 @@ def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext
     for claim in saved.claims or ():
         if claim.loss is None:
             continue
-        heading = "The source releases these, so that other sources may overwrite them:"
+        heading = "The source releases ownership of the following, so other sources may overwrite them:"
         line = format_object(claim.kind, claim.loss.identity)
         if claim.loss.is_rename and claim.claim and claim.claim.identity:
-            heading = "The source gives these another key, which is not written:"
+            heading = "The source now identifies these objects by a different key, which is not written to Infrahub:"
             line += f" becomes {format_object(claim.kind, claim.claim.identity)}"
         elif claim.loss.fields:
             line += f": {', '.join(map(escape_name, claim.loss.fields))}"
@@ -533,7 +535,7 @@ def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
 
 def _describe_request(approval: Approval, successor: str | None) -> Iterator[str]:
     if approval.request.narrows:
-        yield f"It has the remaining changes of run {escape_name(approval.request.narrows)}."
+        yield f"This plan has the remaining changes of run {escape_name(approval.request.narrows)}."
     for warning in approval.request.warnings:
         yield f"Note that {warning}."
     if decision := approval.decision:
@@ -553,7 +555,7 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
 def _group_by_cause(
     saved: SavedPlan, holds: Sequence[Hold], resources: Sequence[Resource]
 ) -> Iterator[tuple[str, list[Resource]]]:
-    """Yield a heading and the changes for each cause, and then for the changes that only need those."""
+    """Yield a heading and the changes for each cause, and finally for the dependents of those changes."""
     writes = [resource for resource in resources if resource.target is not None and not resource.cascade]
     writes.sort(key=lambda write: split_numbers(format_object(write.kind, write.identity)))
     changes = [*sort_deletes(resources), *writes]
@@ -567,7 +569,7 @@ def _group_by_cause(
         yield f"Held ({label}), because {reason}{ending}", held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield "Held only because they need one of these changes:", dependents
+        yield "Held only because they depend on one of the changes above:", dependents
 
 
 def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:

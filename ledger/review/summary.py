@@ -1,4 +1,4 @@
-"""The summary sections of a terminal review: header, warnings, counts, notes, problems and named objects."""
+"""The sections of a plan review that summarise the plan, such as the header, warnings, counts and problems."""
 
 from __future__ import annotations
 
@@ -112,7 +112,7 @@ def _describe_operations(summary: PlanSummary) -> str:
 def _describe_format(version: int) -> str:
     if version in APPLICABLE_FORMATS:
         return str(version)
-    return f"{version} (for review only: its updates record no destination id; make a fresh plan to apply)"
+    return f"{version} (for review only: the plan's updates record no destination id; make a fresh plan to apply)"
 
 
 def print_verification_failures(printer: Printer, saved: SavedPlan) -> None:
@@ -213,7 +213,9 @@ def print_unmatched_rows(printer: Printer, names: Sequence[str], *, total: int |
     lines = [Text(f"* {sanitize_message(name)}") for name in listed]
     if count > len(listed):
         lines.append(Text(f"* … {count - len(listed):,} more; `show --detail` lists all"))
-    printer.add_section(f"Rows without an object ({count:,}). This source does not create them.", "bold", lines)
+    printer.add_section(
+        f"Rows without an object ({count:,}). This source only updates objects that exist in Infrahub.", "bold", lines
+    )
 
 
 def print_shared(printer: Printer, resources: Sequence[Resource]) -> None:
@@ -252,11 +254,11 @@ def print_notes(
     if scope := _describe_scope(saved, resources):
         notes.append(scope)
     if not summary.coverage_recorded:
-        notes.append("Coverage not recorded: the number of resources without an operation is unknown.")
+        notes.append("Coverage not recorded: the plan does not say how many objects it leaves unchanged.")
     if saved.unlisted:
         objects = format_count(saved.unlisted.total(), "object")
-        notes.append(f"The ledger only counts {objects} whose differences this run did not apply.")
-        notes.append("`apply-ledger plan --continue-on-error --detail` lists the present ones.")
+        notes.append(f"This run did not apply the differences of {objects}. The ledger stores only the count.")
+        notes.append("`apply-ledger plan --continue-on-error --detail` lists the current differences.")
     count = sum(1 for resource in resources if resource.steps)
     if count and verbose:
         subject = "object needs" if count == 1 else "objects need"
@@ -264,7 +266,7 @@ def print_notes(
     if summary.in_sync:
         notes.append("Nothing to write: this plan has no creates or updates.")
         if saved.claims:
-            notes.append("Applying it records the changed claims of this source.")
+            notes.append("Applying the plan updates the ledger's record of the values that this source supplies.")
     for note in notes:
         printer.add_line(Text(note))
     print_withdrawals(printer, saved)
@@ -308,7 +310,7 @@ def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | No
     """Return what the absence of an object or a delete from the plan means, unless that is evident."""
     summary = saved.summary
     if saved.manifest.only:
-        return "This plan is partial: it has only the selected objects and the changes that they need."
+        return "This plan is partial: it has only the selected objects and their dependencies."
     if not summary.delete_operations_computed and not summary.deletes:
         return (
             "Deletes were not computed (for example, because of SKIP_UNMATCHED_DST in diffsync_flags), "

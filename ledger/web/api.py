@@ -1,4 +1,7 @@
-"""The JSON API. Every route under ``/api/v1`` needs a token, and names the permission that it requires.
+"""The routes of the JSON API.
+
+Every route under ``/api/v1`` requires a token, and declares the permission that the caller must have. In paths and
+parameters, a *binding* is a destination: one branch of one Infrahub server.
 
 The docstrings of routes and models are published in the OpenAPI document.
 """
@@ -149,17 +152,21 @@ _runs = APIRouter(tags=["runs"], dependencies=[CAN_READ], route_class=_ReaderRou
 
 
 class BindingsQuery(ApiQuery):
-    """Selects destinations as the command line does. A URL, branch or run that matches none is an error."""
+    """Filters for the list of destinations. It is an error if a URL, branch or run matches no destination."""
 
     url: Text | None = None
     branch: Text | None = None
-    run: Text | None = Field(default=None, description="Only those to which this run was committed, in that order.")
+    run: Text | None = Field(
+        default=None, description="Return only the destinations that this run was committed to, in commit order."
+    )
     only: Literal["active", "in_use", "with_conflicts"] | None = Field(
         default=None,
-        description="`in_use` leaves out empty logs, ended branches and proposals, if any other matches."
-        " `active` leaves out only the ended branches that have nothing left to do.",
+        description="`in_use` omits branches that have no events, were merged or deleted, or were created for a "
+        "Proposed Change."
+        " `active` omits only merged or deleted branches with no pending work. Both filters are ignored if they "
+        "would omit every match.",
     )
-    one: bool = Field(default=False, description="Require that exactly one matches.")
+    one: bool = Field(default=False, description="Return an error unless exactly one destination matches.")
     refresh: bool = Field(default=False, description="First ask Infrahub whether an open branch has been merged.")
 
 
@@ -167,14 +174,19 @@ class BindingRunsQuery(Pagination):
     """Filters for the runs of one binding."""
 
     source: SourceName | None = None
-    state: RunState | None = Field(default=None, description="The recorded state.")
+    state: RunState | None = Field(default=None, description="Return only runs that have this state in the ledger.")
     status: RunStatus | None = Field(
-        default=None, description="The displayed status. `running` includes `stalled` and `frozen`."
+        default=None,
+        description="Return only runs that are displayed with this status. `running` also matches `stalled` and "
+        "`frozen`.",
     )
     since: UtcDatetime | None = Field(default=None, description="Only runs committed at or after this time.")
     until: UtcDatetime | None = Field(default=None, description="Only runs committed before this time.")
     text: str | None = Field(
-        default=None, max_length=200, pattern=r"^[^\x00]*$", description="A part of the ID, a person or the reason."
+        default=None,
+        max_length=200,
+        pattern=r"^[^\x00]*$",
+        description="Text to search for in a run's ID, its reason and the names of the people involved.",
     )
 
     def to_filter(self, binding_id: int | None) -> RunFilter:
@@ -187,8 +199,10 @@ class RunsQuery(BindingRunsQuery):
     """Filters for the runs of all bindings."""
 
     binding: BindingFilter = None
-    messages: bool = Field(default=False, description="Include the texts of failures, if the role may read events.")
-    count: bool = Field(default=False, description="Also return `total`.")
+    messages: bool = Field(
+        default=False, description="Include error messages, if the caller's role is allowed to read events."
+    )
+    count: bool = Field(default=False, description="Also return the number of runs in the ledger, as `total`.")
 
 
 class RunIdsQuery(ApiQuery):
@@ -196,7 +210,9 @@ class RunIdsQuery(ApiQuery):
 
     ending: str = Field(default="", pattern=r"^[A-Za-z0-9._-]{0,128}$")
     source: SourceName | None = None
-    checksum: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$", description="Only the runs of this plan.")
+    checksum: str | None = Field(
+        default=None, pattern=r"^[0-9a-f]{64}$", description="Return only the runs of the plan with this checksum."
+    )
 
 
 class OperationsQuery(Pagination):
@@ -254,7 +270,7 @@ async def list_runs(service: Service, caller: CurrentCaller, query: Annotated[Ru
 
 @_runs.get("/run-ids")
 async def list_run_ids(service: Service, query: Annotated[RunIdsQuery, Query()]) -> list[str]:
-    """Return up to five IDs of runs that have an ending. The commands use this to accept a short ID."""
+    """Return up to five run IDs that end with `ending`. The command line uses this route to expand a short ID."""
     return await service.ledger.inbox.list_run_ids(query.ending, query.source, query.checksum)
 
 
@@ -301,7 +317,7 @@ async def get_operation(service: Service, binding_id: BindingId, run_id: RunId, 
 async def review_committed_plan(
     service: Service, binding_id: BindingId, run_id: RunId, query: Annotated[ReviewFilter, Query()]
 ) -> PlanReview:
-    """Return the changes in the ledger's copy of a plan. There are none until a writer has verified it."""
+    """Return the changes in the ledger's copy of a plan. The list is empty until a writer has verified the plan."""
     run = await service.get_run(binding_id, run_id)
     return await service.reviews.get_stored(run, query)
 
@@ -340,7 +356,7 @@ async def list_workers(service: Service) -> list[LiveWorker]:
 
 @_runs.get("/syncs")
 async def list_syncs(service: Service, caller: CurrentCaller, name: Text | None = None) -> Sequence[SyncStatus]:
-    """Return the state of every source, whether it is scheduled or not, or only that of the sync `name`."""
+    """Return the state of every sync, scheduled or not. With `name`, return only that sync."""
     return await service.list_syncs(caller, name)
 
 
@@ -359,19 +375,21 @@ class ObjectQuery(ApiQuery):
     name: str | None = Field(
         default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description="Any part of a present or former name, in any case, a node ID, or a whole value.",
+        description="Search for part of a current or former name, ignoring case. You can also give a node ID or a "
+        "complete field value.",
         examples=["fra-edge"],
     )
     identity: str | None = Field(
         default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description='The identity as a JSON object. A reference has the form {"identity": …, "peer_kind": …}.',
+        description='The identifying fields, as a JSON object. A link has the form {"identity": …, "peer_kind": …}.',
         examples=['{"name":"red"}'],
     )
     object: str | None = Field(
         default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description="One object, as `apply-ledger blame` takes it. If none or unrelated ones match, the status is 404.",
+        description="One object, in any form that `apply-ledger blame` accepts. The status is 404 if nothing "
+        "matches, or if several unrelated objects match.",
     )
     among: BindingList = Field(default=[], description="The destinations in which to look for `object`.")
     kind: KindName | None = None
@@ -383,9 +401,13 @@ class HistoryQuery(AttemptParameters, ApiQuery):
     """One page of an object's history, or all of it."""
 
     all: bool = Field(
-        default=False, description="Return all entries, and those of its components. Any filter implies this."
+        default=False,
+        description="Return the complete history of the object and its components, such as a device's ports. Setting "
+        "any filter turns this option on.",
     )
-    before: int | None = Field(default=None, ge=0, le=END_OF_LOG, description="Only the entries before this position.")
+    before: int | None = Field(
+        default=None, ge=0, le=END_OF_LOG, description="Return only the entries before this position in the log."
+    )
     limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
 
 
@@ -393,21 +415,30 @@ class ChangesQuery(ChangeParameters, Pagination):
     """One page of the changes of a destination."""
 
     limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items.")
-    among: BindingList = Field(default=[], description="Also accept a kind or an object that only these bindings have.")
-    order: Literal["oldest", "newest"] = Field(default="oldest", description="The changes that come first.")
-    output: Literal["json", "html"] = Field(default="json", description="`html` is the whole audit report.")
+    among: BindingList = Field(
+        default=[],
+        description="The IDs of additional destinations in which to look up the `kind` and `object` filters.",
+    )
+    order: Literal["oldest", "newest"] = Field(
+        default="oldest", description="Whether the oldest or the newest changes come first."
+    )
+    output: Literal["json", "html"] = Field(
+        default="json", description="The response format. `html` returns the complete audit report."
+    )
 
 
 class BlameQuery(ApiQuery):
-    """The time of a blame."""
+    """The point in time at which to show an object's fields."""
 
-    at: Text | None = Field(default=None, description="A position, or an ISO 8601 date or time. Defaults to now.")
+    at: Text | None = Field(
+        default=None, description="An event's position in the log, or an ISO 8601 date or time. Defaults to now."
+    )
 
 
 class ConflictQuery(Pagination):
     """Filters for the list of conflicts."""
 
-    resolved: bool = Field(default=False, description="Include the conflicts that are decided.")
+    resolved: bool = Field(default=False, description="Also return the conflicts that are already resolved.")
     all: bool = Field(default=False, description="Return all conflicts as one page.")
 
 
@@ -419,7 +450,7 @@ class DriftQuery(ApiQuery):
 
 @_objects.get("/objects")
 async def find_objects(service: Service, notices: Notices, query: Annotated[ObjectQuery, Query()]) -> list[Node]:
-    """Return the objects that have or had a name, an identity or a value, best match first."""
+    """Search for objects by a current or former name, identity or value. The best match comes first."""
     terms = [term for term in (query.name, query.identity, query.object) if term is not None]
     if len(terms) != 1:
         raise UsageError("A search needs one of name, identity and object.", next_action="pass one, such as name=sw1")
@@ -455,7 +486,7 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
 async def list_changes(
     service: Service, notices: Notices, binding_id: BindingId, query: Annotated[ChangesQuery, Query()]
 ) -> Page[FieldChange] | Response:
-    """Return each written field with its run and its people, like `apply-ledger history`."""
+    """Return each written field with its run and the people involved, like `apply-ledger history`."""
     where = query.to_filter()
     rows = [await service.get_binding_row(other_id) for other_id in {binding_id, *query.among}]
     selected = await resolve_history(service.ledger, rows, where, notices)
@@ -556,13 +587,17 @@ class EventView(View):
 class EventsQuery(Pagination):
     """Filters for the events of a binding."""
 
-    after: int = Field(default=0, ge=0, le=MAX_BIGINT, description="Start after this position.")
+    after: int = Field(default=0, ge=0, le=MAX_BIGINT, description="Start after this position in the log.")
 
 
 class RunEventsQuery(EventsQuery):
     """Filters for the events of a run."""
 
-    operation: str | None = Field(default=None, pattern=r"^op_[0-9a-f]{16}$", description="Only its outcomes.")
+    operation: str | None = Field(
+        default=None,
+        pattern=r"^op_[0-9a-f]{16}$",
+        description="Return only the outcome events of the operation with this ID.",
+    )
 
 
 @_audit.get("/bindings/{binding_id}/events", response_model=Page[EventView])
@@ -597,10 +632,12 @@ async def get_event_body(service: Service, binding_id: BindingId, position: Even
 
 @_audit.get("/bindings/{binding_id}/events/{position}/detail", response_model=EventDetail)
 async def get_event_detail(service: Service, binding_id: BindingId, position: EventPosition) -> Response:
-    """Return the texts of a refusal or an error. The body of the event has their SHA-256 as `detail`."""
+    """Return the messages of a refusal or an error. The event's `detail` field contains their SHA-256 digest."""
     event = await service.get_event(binding_id, position)
     if event.detail is None:
-        raise NotFoundError(f"Event {position} has no texts beside it.", next_action="read the event itself")
+        raise NotFoundError(
+            f"Event {position} has no separately stored error details.", next_action="read the event itself"
+        )
     return Response(event.detail, media_type="application/json")
 
 
@@ -619,7 +656,9 @@ async def list_refused_messages(service: Service, query: Annotated[Pagination, Q
 async def verify_binding(
     service: Service,
     binding_id: BindingId,
-    log_only: Annotated[bool, Query(description="Do not compare the tables with the log.")] = False,
+    log_only: Annotated[
+        bool, Query(description="Verify the audit log, but skip the tables that are derived from it.")
+    ] = False,
 ) -> VerifyReport:
     """Return the report of `apply-ledger verify`. The status is 200 even if the report has problems."""
     return await service.verify(binding_id, log_only=log_only)
@@ -667,7 +706,8 @@ IdempotencyKey = Annotated[
     str | None,
     Header(
         pattern=r"^[\x21-\x7e]{1,255}$",
-        description="Repeating a request with the same key has no effect. Reusing the key otherwise returns 409.",
+        description="Repeating a request with the same key has no effect. Reusing the key for a different request "
+        "returns 409.",
     ),
 ]
 Traceparent = Annotated[str, Header(description="A W3C trace context to store with the run.")]
@@ -740,7 +780,7 @@ async def approve_plan(
 async def reject_plan(
     service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: RejectionRequest
 ) -> Approval:
-    """Reject a waiting plan or some of its changes. The others go on waiting as the run in `remainder`."""
+    """Reject a waiting plan or some of its changes. The remaining changes wait in the run named by `remainder`."""
     return await decisions.reject_plan(
         service.act_as(caller), run_id, **dict(body), token=caller.secret, target=Target(binding_id=binding_id)
     )
@@ -756,7 +796,10 @@ async def plan_revert(call: producers.Call, binding_id: BindingId, run_id: RunId
 async def resolve_conflicts(
     service: Service, caller: CurrentCaller, binding_id: BindingId, body: ResolveRequest
 ) -> resolve.ResolvedConflicts:
-    """Choose values, and trigger the passes that act on them. If any has changed since `position`, return 409."""
+    """Resolve conflicts, and trigger the syncs that apply the chosen values.
+
+    The status is 409 if any of the conflicting values has changed since `position`.
+    """
     caller.require_all_sources("resolve a conflict")
     context = service.act_as(caller)
     row = await service.get_binding_row(binding_id)
@@ -765,7 +808,7 @@ async def resolve_conflicts(
 
 @_commands.post("/syncs/{name}/trigger", status_code=202, dependencies=[CAN_TRIGGER])
 async def trigger_sync(service: Service, caller: CurrentCaller, name: SyncName, notices: Notices) -> dict[str, str]:
-    """Ask a worker for a pass. A body, such as that of a webhook, is ignored. A paused sync returns 409."""
+    """Ask a worker to run a scheduled sync now. The request body is ignored. A paused sync returns 409."""
     await schedules.trigger_sync(service.act_as(caller, reporter=notices), name, retry=caller.has(Permission.OPERATE))
     return {"triggered": name}
 
@@ -774,7 +817,7 @@ async def trigger_sync(service: Service, caller: CurrentCaller, name: SyncName, 
 async def pause_sync(
     service: Service, caller: CurrentCaller, name: SyncName, body: PauseRequest | None = None
 ) -> SyncStatus:
-    """Stop scheduling a sync. A committed run continues."""
+    """Pause a sync's schedule. Plans that are already committed are still applied."""
     return await schedules.pause_sync(service.act_as(caller), name, reason=body.reason if body else "")
 
 
@@ -795,7 +838,7 @@ async def freeze(service: Service, caller: CurrentCaller, body: FreezeRequest) -
 
 @_commands.post("/unfreeze", dependencies=[CAN_DECIDE])
 async def unfreeze(service: Service, caller: CurrentCaller, body: UnfreezeRequest) -> FreezeResult:
-    """End a freeze, and return the runs that go on. The token must not be bound to a source."""
+    """End a freeze, and return the runs that will continue. The token must not be bound to a source."""
     caller.require_all_sources("unfreeze a destination")
     return await unfreeze_destination(
         service.act_as(caller), reason=body.reason, target=Target(body.url, body.branch), only_mine=body.only_mine

@@ -1,4 +1,7 @@
-"""Assembles the API and the dashboard into one ASGI application."""
+"""The ASGI application that serves the API and the dashboard.
+
+This module connects to the ledger, registers the routes, logs requests and adds security headers to every response.
+"""
 
 from __future__ import annotations
 
@@ -65,7 +68,7 @@ async def open_app(
     """Connect to the ledger and yield the application.
 
     Args:
-        dsns: The reader's serves queries, and the writer's serves tokens and updates of the projections.
+        dsns: The database logins. Queries use the reader login. Tokens and projection updates use the writer login.
         settings: The installation's settings.
         commands: The context in which commands are submitted. None makes the server read-only.
         local: Disable authentication. The caller must listen on a loopback address.
@@ -103,7 +106,7 @@ async def _open_sign_in(
     if settings.oidc_client_secret is None:
         raise ConfigurationError(
             "Signing in needs the client's secret, but APPLY_LEDGER_OIDC_CLIENT_SECRET is not set.",
-            next_action="set it, or APPLY_LEDGER_OIDC_CLIENT_SECRET_FILE, for `serve`",
+            next_action="set APPLY_LEDGER_OIDC_CLIENT_SECRET or APPLY_LEDGER_OIDC_CLIENT_SECRET_FILE for `serve`",
         )
     advice = "run `create role NAME login in role ledger_sign_in`, and set APPLY_LEDGER_SIGN_IN_DSN for `serve` only"
     if settings.sign_in_dsn is None and settings.dsn is not None:
@@ -111,9 +114,9 @@ async def _open_sign_in(
     if await writer.tokens.can_sign_in():
         raise ConfigurationError(
             "The login of APPLY_LEDGER_DSN has the role ledger_sign_in, so whoever commits could also approve.",
-            next_action="use a login for it that is no superuser and has only ledger_writer",
+            next_action="set APPLY_LEDGER_DSN to a login that is not a superuser and has only the role ledger_writer",
         )
-    # The embedded database separates no duties.
+    # The embedded database has no separation of duties.
     dsn = settings.sign_in_dsn.get_secret_value() if settings.sign_in_dsn else dsns.admin
     async with await open_ledger(dsn, connections=1) as ledger:
         if not await ledger.tokens.can_sign_in():

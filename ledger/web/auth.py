@@ -1,8 +1,10 @@
-"""Who is calling, and what they may do.
+"""Authentication and permission checks for the API and the dashboard.
 
-There is one kind of credential. API clients send a token as a header. The dashboard's cookie holds a session, which is
-an expiring token that a person gets by signing in, or in exchange for another token. The database has only digests, so
-reading it is not enough to forge one. It is asked on every request, so all API processes agree.
+Every credential is a token. API clients send their token in a header. The dashboard keeps an expiring session token in
+a cookie. A person gets a session token through single sign-on, or by logging in with an API token.
+
+The database stores only hashes of the tokens, so somebody who reads the database cannot forge a token. Tokens are
+checked against the database on every request, so all server processes agree on which tokens are valid.
 """
 
 from __future__ import annotations
@@ -90,12 +92,12 @@ class Authenticator:
         return await verify_token(self._tokens, self.get_cookie(request))
 
     def get_csrf_token(self, request: Request) -> str:
-        """Return the value that the session's forms must include. The stored digest of the session does not tell it."""
+        """Return the CSRF token for the session's forms. It cannot be derived from the session's stored digest."""
         secret = self._local_secret if self._tokens is None else self.get_cookie(request)
         return hashlib.sha256(f"csrf:{secret}".encode()).hexdigest()
 
     async def begin_session(self, request: Request, token: str) -> str:
-        """Exchange a token that may read for the cookie value of a session, or raise ``UnauthenticatedError``."""
+        """Exchange a token with read permission for a session token, or raise ``UnauthenticatedError``."""
         caller = await self.check_token(request, token)
         if self._tokens is None:
             return ""

@@ -1,11 +1,12 @@
-"""The client side of OpenID Connect: the authorization code flow with PKCE (ADR 0052).
+"""Single sign-on with OpenID Connect, using the authorization code flow with PKCE (ADR 0052).
 
-1. The browser gets a random secret in a cookie, and is sent to the provider. The state, the nonce and the PKCE
-   verifier are digests of that secret, so the server remembers nothing and any API process can take the next step.
-2. The provider sends the browser back with a code, which is exchanged for a signed ID token.
-3. The ID token names the person and their groups. The provider's tokens are then discarded.
+1. The server gives the browser a random secret in a cookie, and redirects the browser to the identity provider. The
+   protocol's ``state``, ``nonce`` and PKCE verifier are all hashes of that secret. The server therefore stores nothing,
+   and any server process can handle the next step.
+2. The provider redirects the browser back with a code. The server exchanges the code for a signed ID token.
+3. The server reads the person's name and groups from the ID token, and then discards the provider's tokens.
 
-Sign-ins are rare, so the provider's metadata and keys are read each time. A rotated key takes effect at once.
+Sign-ins are rare, so the provider's metadata and keys are fetched each time. A rotated key takes effect at once.
 """
 
 from __future__ import annotations
@@ -119,11 +120,11 @@ class OidcClient:
         except ValidationError:
             raise _build_provider_error("does not list its HTTPS endpoints") from None
         if metadata.issuer != issuer:
-            raise _build_provider_error("has another issuer than oidc.issuer")
+            raise _build_provider_error("reports an issuer that does not match oidc.issuer")
         return metadata
 
     async def _request(self, method: str, url: str, **options: Any) -> Any:
-        """Return the JSON of a response. Errors quote nothing of it, because it may contain tokens (G12)."""
+        """Return the JSON of a response. Errors never quote the response, because it may contain tokens (G12)."""
         try:
             route = Route.from_environment(url, os.environ)
             client_options = await asyncio.to_thread(route.build_client_options, url)  # Loading authorities is slow.
@@ -148,7 +149,7 @@ def verify_id_token(settings: OidcSettings, tokens: Any, keys: Any, *, nonce: st
     """Return the claims of the ID token in the response ``tokens``, given the provider's JSON Web Key Set.
 
     Raises:
-        ForbiddenError: It is missing, or its signature, issuer, audience, lifetime or nonce is wrong.
+        ForbiddenError: The ID token is missing, or its signature, issuer, audience, lifetime or nonce is wrong.
     """
     options: dict[str, ClaimsOption] = {"iss": {"essential": True, "value": settings.issuer}}
     registry = JWSRegistry(algorithms=_ALGORITHMS, strict_check_header=False)  # Providers add headers of their own.
@@ -180,7 +181,7 @@ def read_person(settings: OidcSettings, claims: Mapping[str, Any]) -> Person:
     roles = [Role(role) for role, allowed in settings.roles.items() if any(group in allowed for group in groups)]
     if not roles:
         raise ForbiddenError(
-            f"'{name}' is in no group that has access to this ledger.",
+            f"'{name}' is not in any group that has access to this ledger.",
             next_action="ask the operator which group you need, then sign in again",
         )
     return Person(name, f"{settings.issuer}#{subject}", sorted(roles))

@@ -1,7 +1,8 @@
-"""Pages of lists, and the opaque cursors that continue them.
+"""Cursor-based pagination for the lists of the API and the dashboard.
 
-A cursor contains nothing secret, so it is validated but not signed. Its checksum also covers the *scope*, which is the
-list's name and filters, and so detects both corruption and use with a different list.
+A cursor is an opaque string that a client sends back to get the next page. A cursor contains nothing secret, so it has
+a checksum but no signature. The checksum also covers the list's name and filters, which together are called the
+*scope*. The server can therefore detect both a corrupted cursor and a cursor from a different list.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The input of the API and the dashboard: path and query parameters, and the bodies of commands."""
+"""Definitions and validation of the path parameters, query parameters and request bodies that the server accepts."""
 
 from __future__ import annotations
 
@@ -35,7 +35,9 @@ RUN_PATH = "/bindings/{binding_id}/runs/{run_id}"
 BindingId = Annotated[int, Path(ge=1, le=MAX_BIGINT, description="An ID from GET /api/v1/bindings.", examples=[1])]
 RunId = Annotated[str, Path(pattern=_NAME, examples=["20261129T1900-0a1b2c3d"])]
 SyncName = Annotated[str, Path(pattern=_NAME, examples=["netbox"])]
-Ordinal = Annotated[int, Path(ge=0, le=MAX_BIGINT, description="The zero-based index in the plan.", examples=[0])]
+Ordinal = Annotated[
+    int, Path(ge=0, le=MAX_BIGINT, description="The operation's zero-based index in the plan.", examples=[0])
+]
 EventPosition = Annotated[int, Path(ge=1, le=MAX_BIGINT, examples=[1])]
 ObjectKey = Annotated[
     str,
@@ -46,12 +48,14 @@ ObjectKey = Annotated[
     ),
 ]
 
-BindingFilter = Annotated[int | None, Field(ge=1, le=MAX_BIGINT, description="Only this destination.")]
+BindingFilter = Annotated[
+    int | None, Field(ge=1, le=MAX_BIGINT, description="Return only results for the destination with this ID.")
+]
 SourceName = Annotated[str, Field(pattern=_NAME, examples=["netbox"])]
 KindName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_]{1,128}$", examples=["DcimDevice"])]
 BindingList = Annotated[list[Annotated[int, Field(ge=1, le=MAX_BIGINT)]], Field(max_length=1000)]
 Text = Annotated[str, Field(max_length=2048, pattern=r"^[^\x00]*$")]
-Cursor = Annotated[str | None, Field(max_length=1024, description="`next` from the previous page.")]
+Cursor = Annotated[str | None, Field(max_length=1024, description="The value of `next` from the previous page.")]
 
 
 class ApiQuery(BaseModel):
@@ -74,20 +78,28 @@ class AttemptParameters(BaseModel):
         default=None,
         alias="from",
         max_length=64,
-        description="A position, or an ISO 8601 date or time (UTC by default).",
+        description="The start of the period. Give an event's position in the log, or an ISO 8601 date or time (UTC "
+        "by default).",
     )
-    to: str | None = Field(default=None, max_length=64, description="The same, for the end. A date includes that day.")
+    to: str | None = Field(
+        default=None,
+        max_length=64,
+        description="The end of the period, in the same format as `from`. If you give a date, that whole day is "
+        "included.",
+    )
     source: SourceName | None = None
     kind: KindName | None = None
     actor: str | None = Field(
         default=None,
         max_length=1024,
-        description="Who committed, approved or accepted the run, chose the value, or made the edit in the source.",
+        description="Return only changes that involve this person. The person may have committed, approved or "
+        "accepted the plan, resolved a conflict, or made the edit in the source.",
     )
     reason: str | None = Field(
         default=None,
         max_length=1024,
-        description="Whole words, in any case, in the reason of a run, approval or choice, or in a source's message.",
+        description="Return only changes whose reason contains these whole words, ignoring case. The search covers "
+        "runs, approvals, resolved conflicts and the source's change log messages.",
         examples=["CHG-1234"],
     )
 
@@ -109,7 +121,8 @@ class ChangeParameters(AttemptParameters):
     object: str | None = Field(
         default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description="A present or former name or value, or a node ID. The object includes its components.",
+        description="Select an object by its node ID, or by a current or former name or value. The results include "
+        "the object's components, such as a device's ports.",
     )
     object_kind: KindName | None = Field(default=None, description="The kind of `object`. Defaults to `kind`.")
 
@@ -131,7 +144,7 @@ async def reject_other_version(request: Request) -> None:
 async def reject_repeated_input(request: Request) -> None:
     """Raise ``UsageError`` if a query parameter, form field or JSON key occurs twice.
 
-    Parsers disagree on which value wins, so a proxy or a reviewer could see another checksum than this server (G1).
+    Parsers disagree on which value wins, so a proxy or a reviewer and this server could see different checksums (G1).
     """
     _reject_repeated_names(item for item in request.query_params.multi_items() if item[0] not in _LIST_PARAMETERS)
     if request.method != "POST":
@@ -162,14 +175,16 @@ def reject_unstorable_text(document: bytes) -> None:
         elif isinstance(value, list | tuple):
             values.extend(value)
         elif isinstance(value, str) and re.search(r"[\x00\ud800-\udfff]", value):
-            raise UsageError("The request has a NUL character or invalid Unicode.", next_action="remove it")
+            raise UsageError(
+                "The request has a NUL character or invalid Unicode.", next_action="remove the invalid character"
+            )
 
 
 def _reject_repeated_names(pairs: Iterable[tuple[str, object]]) -> None:
     for name, count in Counter(name for name, _ in pairs).items():
         if count > 1:
             safe_name = redact_tokens(name)[:64]
-            raise UsageError(f"The request has {count} values for '{safe_name}'.", next_action="send only one")
+            raise UsageError(f"The request has {count} values for '{safe_name}'.", next_action="send only one value")
 
 
 # The bodies of commands
@@ -182,7 +197,7 @@ class _Request(BaseModel):
         default="",
         max_length=64 * 1024,
         pattern=r"^[^\x00]*$",
-        description="Stored permanently in the ledger.",
+        description="The reason for this request, which is stored permanently in the ledger.",
         examples=["approved in CHG-4711"],
     )
 
@@ -195,7 +210,8 @@ class CommitRequest(_Request):
 
     run: str = Field(
         pattern=r"^([A-Za-z0-9][A-Za-z0-9._-]{0,127}/)?[A-Za-z0-9][A-Za-z0-9._-]{0,127}$",
-        description="`<sync-name>/<run-id>` in the server's `cache_dir`, or just the run ID.",
+        description="The plan to commit, as `<sync-name>/<run-id>` or just the run ID. The plan must be in the "
+        "server's `cache_dir`.",
         examples=["netbox/20261129T1900-0a1b2c3d"],
     )
     expected_checksum: str = Field(
@@ -204,10 +220,12 @@ class CommitRequest(_Request):
     policy: Policy = Policy()
     url: _Line | None = Field(
         default=None,
-        description="The declared destination to write to. Defaults to the plan's. Another URL or branch than the"
-        " plan's needs `policy.allow_destination_change`.",
+        description="The Infrahub URL to write to, which must be declared in the server's settings. Defaults to the "
+        "URL in the plan. To use a different URL or branch, set `policy.allow_destination_change`.",
     )
-    branch: _Line | None = Field(default=None, description="The branch to write to. Defaults to the plan's.")
+    branch: _Line | None = Field(
+        default=None, description="The branch to write to. Defaults to the branch in the plan."
+    )
 
 
 class ResumeRequest(_Request):
@@ -221,11 +239,15 @@ class StopRequest(_Request):
 
 
 class ResolveRequest(_Request):
-    """Choose one value in each of some conflicts."""
+    """Resolve conflicts by choosing one value for each conflict."""
 
     reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["read from the label"])
     use: list[SelectedValue]
-    position: int = Field(ge=0, le=MAX_BIGINT, description="The `position` of the conflicts that were shown.")
+    position: int = Field(
+        ge=0,
+        le=MAX_BIGINT,
+        description="The `position` value that was returned with the conflicts when you listed them.",
+    )
 
 
 class DecisionRequest(_Request):
@@ -245,7 +267,9 @@ class RejectionRequest(DecisionRequest):
     """Reject a reviewed plan, or only some of its changes."""
 
     only: list[str] = Field(
-        default=[], max_length=1000, description="The `target` or `name` of each change to reject. Empty for all."
+        default=[],
+        max_length=1000,
+        description="The `target` or `name` of each change to reject. An empty list rejects all changes.",
     )
 
 
@@ -254,7 +278,7 @@ class PauseRequest(_Request):
 
 
 class FreezeRequest(_Request):
-    """Freeze a destination. `url` and `branch` are needed if there are several."""
+    """Freeze a destination. `url` and `branch` are needed if there are several destinations."""
 
     reason: str = Field(min_length=1, max_length=MAX_DECISION_REASON, examples=["INC-2041"])
     url: _Line | None = None

@@ -1,4 +1,7 @@
-"""Converts exceptions to problem documents (RFC 9457), which the API returns and the dashboard displays."""
+"""Conversion of exceptions to error responses in the Problem Details format (RFC 9457).
+
+The API returns the problem details as JSON, and the dashboard shows them on an error page.
+"""
 
 from __future__ import annotations
 
@@ -72,11 +75,11 @@ class ProblemDetails(BaseModel):
     code: str = Field(description="The error code, as listed in the error reference.", examples=["NotFoundError"])
     message: str = Field(examples=["Binding 9 does not exist."])
     next_action: str
-    findings: list[Finding] = Field(description="For a refusal, up to 100 checks that failed.")
+    findings: list[Finding] = Field(description="If the request was refused, the checks that failed (at most 100).")
     candidates: list[Node] = Field(
         default=[],
         exclude_if=lambda nodes: not nodes,
-        description="For an ambiguous name, the objects that it matches.",
+        description="If a name was ambiguous, the objects that match the name.",
     )
 
 
@@ -100,7 +103,7 @@ def build_problem(exception: Exception) -> ProblemDetails:
         exception = HTTPException(400)
     elif isinstance(exception, OtherLedgerError):  # Its text has a path of this host.
         exception = OtherLedgerError(
-            "The server has a receipt or a checkpoint of another ledger.",
+            "A receipt file or checkpoint file on the server belongs to another ledger.",
             next_action="run `apply-ledger doctor`, which names the file",
         )
 

@@ -1,7 +1,10 @@
-"""The routes that ``RemoteBackend`` calls. Each checks the caller, and answers with the local backend.
+"""The routes that let a client without database access, such as a CI job, create and commit plans.
 
-``POST /uploads`` is part of the published API. The routes under ``/producer`` carry the planner's own types, which
-change with it, so they are only for apply-ledger of the same version.
+The client calls these routes through ``RemoteBackend``. Each route checks the caller's permission, and then accesses
+the ledger on the caller's behalf.
+
+``POST /uploads`` is part of the public API. The routes under ``/producer`` are internal. They exchange the planner's
+data types, which can change between releases, so the client and the server must have the same major and minor version.
 """
 
 from __future__ import annotations
@@ -159,7 +162,8 @@ async def _find_destination(
     if call.context.settings.find_destination(binding) is None:
         raise ConfigurationError(
             f"The ledger's server does not declare the destination {binding.normalised()}.",
-            next_action="correct INFRAHUB_ADDRESS, or have it added to the server's settings as a url or an alias",
+            next_action="correct INFRAHUB_ADDRESS, or ask the administrator to add this address to the server's "
+            "settings as a url or an alias",
         )
     return call.context.settings.get_destination(binding)
 
@@ -404,11 +408,14 @@ _FORM = {"type": "object", "required": ["commit"], "properties": {"commit": _FIL
 async def upload_plan(
     request: Request,
     call: Call,
-    will_publish: Annotated[bool, Query(description="The caller publishes a new commit to Kafka itself.")] = False,
+    will_publish: Annotated[
+        bool, Query(description="Set this to true if the client will publish the commit to Kafka itself.")
+    ] = False,
 ) -> Response:
     """Store a plan for the workers, and queue it in the token's name. Repeating this has no effect.
 
-    The form has the commit as the file `commit`, and each file in `plan/` and `A/` under its path in the run directory.
+    Send a multipart form, with the commit as a file named `commit`. Also attach every file from the run directory's
+    folders `plan/` and `A/`. Name each of these files by its path in the run directory.
     """
     async with _read_upload(request, call) as (commit, files):
         receipt = await accept_upload(call.context, commit, files, will_publish=will_publish)
@@ -429,8 +436,9 @@ async def _read_upload(request: Request, call: _Call) -> AsyncIterator[tuple[Pla
         parts = {name: part for name, part in form.items() if isinstance(part, UploadFile)}
         if "commit" not in parts or len(parts) < len(form):
             raise UsageError(
-                "An upload is a form of files, one of which is named 'commit'.",
-                next_action="send them as in `curl -F commit=@commit.json -F plan/manifest.json=@plan/manifest.json`",
+                "An upload must be a multipart form that contains only files, including a file named 'commit'.",
+                next_action="send the files as in "
+                "`curl -F commit=@commit.json -F plan/manifest.json=@plan/manifest.json`",
             )
         text = await parts.pop("commit").read(MAX_BODY_BYTES)  # A longer one is cut off, which makes it invalid.
         reject_repeated_keys(text)

@@ -1,4 +1,4 @@
-"""What the routes of the API and the dashboard work with."""
+"""``WebService``, which the routes of the API and the dashboard use to read the ledger and submit commands."""
 
 from __future__ import annotations
 
@@ -77,13 +77,13 @@ class WebService:
         return row
 
     async def check_drift(self, row: BindingRow, kind: str | None) -> list[DriftView]:
-        """Return the drift of a binding. Checks take turns, so that requests do not multiply the load on Infrahub."""
+        """Return a binding's manual edits. Only one check runs at a time, to limit the load on Infrahub."""
         destination = self._get_readable_destination(row)
         async with self._drift_lock, read_destination(self.settings, destination) as reader:
             return await find_drift(self.ledger, row, reader, kind)
 
     async def plan_revert(self, caller: Caller, binding_id: int, run_id: str, reporter: Reporter) -> PackedPlan:
-        """Return the plan that undoes a run. The server keeps nothing, so any other can receive its commit."""
+        """Return the plan that undoes a run. Nothing is stored, so the plan can be committed through any server."""
         context = self.act_as(caller, reporter=reporter)
         target = Target(binding_id=binding_id)
         self._get_readable_destination(await select_run_binding(context, run_id, target))
@@ -198,7 +198,7 @@ class WebService:
         )
 
     async def verify(self, binding_id: int, *, log_only: bool = False) -> VerifyReport:
-        """Verify a binding with this installation's keys. Checks take turns, because each can start a database."""
+        """Verify a binding with this installation's keys. Checks run one at a time, as each can start a database."""
         row = await self.get_binding_row(binding_id)
         async with self._verify_lock:
             return await verify_on_server(self.settings, self.ledger, row, log_only=log_only)

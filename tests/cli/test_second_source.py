@@ -95,7 +95,8 @@ def test_pass_names_three_rows_without_an_object_and_status_leads_to_all(cli: Co
     statuses = cli.read(0, "status")
     (status,) = (item for item in statuses if item["branch"] == cli.branch)
     assert (status["state"], status["unmatched_rows"]) == ("in_sync", 5)
-    assert f"5 rows without an object. See `apply-ledger show {status['last_plan']} --detail`" in cli.expect(
-        0, "status"
+    assert (
+        f"5 rows without an object in Infrahub to update. See `apply-ledger show {status['last_plan']} --detail`"
+        in cli.expect(0, "status")
     )
     assert re.findall(r"BuiltinTag '(.)'", cli.expect(0, "show", status["last_plan"], "--detail")) == list("vwxyz")

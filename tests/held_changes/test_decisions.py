@@ -107,7 +107,7 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
         await page.get_by_label("Reason").fill("still in service")
         await page.get_by_role("button", name="Reject selected").click()
 
-        await expect(page.locator("main")).to_contain_text(f"It has the remaining changes of {run}")
+        await expect(page.locator("main")).to_contain_text(f"This plan has the remaining changes of {run}")
         await expect(page.get_by_role("rowheader")).to_have_count(1)
         await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
         await window.require_no_sideways_scroll()

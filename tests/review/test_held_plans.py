@@ -29,7 +29,7 @@ def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None
     assert (
         "waits for a decision by anyone who may commit. "
         "Held (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
-        "Held only because they need one of these changes: + LabHost 'needy'"
+        "Held only because they depend on one of the changes above: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())
     listing = ChangeList(operations, coverage)
     causes = [listing.build_change(item).hold for item in listing.filter("", None, None)]

@@ -56,7 +56,7 @@ def test_contacts_and_backups_stay_out_until_the_printed_command_adds_one(trial:
     assert "1 of 1 object will arrive" in text
     offer = text.partition("only on request, and not counted: ")[2].partition(". ")[0]
     assert set(offer.split(", ")) == {f"{BACKUPS} (1)", f"{CONTACTS[source]} (1)"}
-    assert "the ledger keeps every synced value for good" in text
+    assert "the ledger keeps every synced value permanently" in text
     assert trial.list_creates("AcmeDevice") == {"sw1": {}}  # Not even the contact's name arrives.
     assert list_endpoints(trial) == {"dcim.devices"}
 

@@ -109,7 +109,7 @@ async def test_object_shows_what_each_source_says(shared: Served) -> None:
     page = await _get(shared, f"/bindings/1/objects/{RED}")
     assert "mapped by netbox · only enriched by sheet" in _strip(page)
     assert "color netbox 1 owner, came first sheet only enriches 2 open conflict" in _strip(page)
-    assert 'fields."BuiltinTag.color"' in _strip(await _get(shared, _find_link(page, "Settle")))
+    assert 'fields."BuiltinTag.color"' in _strip(await _get(shared, _find_link(page, "Resolve")))
     assert "several sources" not in await _get(shared, "/bindings/1/objects/node-tag-00")
 
 

@@ -112,7 +112,7 @@ async def test_sign_in_returns_only_to_this_site(server: Served) -> None:
 
 
 async def test_unusable_provider_is_reported_on_the_login_page(issuer: str, scenario_dsns: dict[str, str]) -> None:
-    for url, problem in (("http://127.0.0.1:1", "cannot be reached"), (f"{issuer}/", "has another issuer")):
+    for url, problem in (("http://127.0.0.1:1", "cannot be reached"), (f"{issuer}/", "does not match oidc.issuer")):
         settings = build_settings(url, scenario_dsns)
         async with served(scenario_dsns, tokens={}, settings=settings) as broken, visitor(broken, None) as user:
             response = await user.get("/login/oidc")
@@ -237,7 +237,7 @@ async def test_one_commits_another_approves_and_a_third_sees_nothing(
         await ada.require_no_sideways_scroll()
 
         await sign_in(eve, "eve", run_path)
-        await expect(eve.page.get_by_role("alert")).to_contain_text("'eve' is in no group")
+        await expect(eve.page.get_by_role("alert")).to_contain_text("'eve' is not in any group")
         await eve.page.screenshot(path=tmp_path / "eve.png")
         await eve.open(f"{BASE}/runs", status=401)
         await eve.open(run_path)

@@ -1,6 +1,6 @@
 """The dashboard, which ``apply-ledger serve`` serves next to the API.
 
-Pages are rendered with Jinja2 from the same read models as the API. They work without JavaScript, which only adds
+Pages are rendered with Jinja2 from the same data as the API. The pages work without JavaScript, which only adds
 the chart, periodic refreshes and keyboard shortcuts.
 
 To add a page:
@@ -8,8 +8,8 @@ To add a page:
 1. Write a route that names its permission, such as ``CAN_READ``, and returns ``render(request, "name.html", ...)``.
    Keep filters in query parameters so that links can be shared.
 2. Extend ``base.html``. Display untrusted text with the ``name`` or ``prose`` macro, and never mark it safe.
-3. Pass values of fields in a ``Maskable`` model, so that ``render`` masks their secrets.
-4. Protect each form with ``CSRF_CHECK``, and give its router the route class ``PageRoute``.
+3. Pass field values to the template in a ``Maskable`` model, so that ``render`` can mask any secrets.
+4. Protect each form with ``CSRF_CHECK``, and create the router with ``route_class=PageRoute``.
 
 Any ``ApplyLedgerError`` that a route raises is rendered as an error page.
 """

@@ -1,7 +1,8 @@
-"""Forms that commit, resume and stop runs.
+"""The dashboard's forms for committing a plan, and for resuming or stopping a run.
 
-After an error, a form is shown again with its values. It keeps its idempotency key, so submitting it again is safe even
-if it is unknown whether the first attempt was stored.
+After an error, the form is shown again with the values that the user entered. The form keeps its idempotency key, which
+lets the server recognise a repeated command. Submitting the form again is therefore safe, even if the first attempt was
+stored.
 """
 
 from __future__ import annotations

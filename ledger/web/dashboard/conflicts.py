@@ -1,6 +1,7 @@
-"""The pages that show who supplies what: the conflicts, the fields of a kind, and the values behind a number.
+"""The dashboard pages that show conflicts between sources, and which source supplies each field.
 
-A conflict's button leads to a form that shows the values again and asks for a reason.
+The summary pages count the values of each source, and each count links to a list of those values. When a user picks a
+value to resolve a conflict, a confirmation form shows the competing values and asks for a reason.
 """
 
 from __future__ import annotations
@@ -57,7 +58,7 @@ class SelectionQuery(PageQuery):
 
 
 class ResolveForm(BaseModel):
-    """The same values with a reason, and the position of the log at which the form has shown them."""
+    """The selected values, a reason, and the log position at the time when the form was shown."""
 
     use: list[str] = Field(default_factory=list)
     position: Annotated[int, Field(ge=0, le=MAX_BIGINT)] = 0
@@ -102,7 +103,7 @@ async def show_fields(
 async def show_values(
     request: Request, service: Service, binding_id: BindingId, query: Annotated[ValuesQuery, Query()]
 ) -> Response:
-    """Show one page of the objects behind a number."""
+    """Show one page of the values that a count on a summary page links to."""
     row = await service.get_binding_row(binding_id)
     supply = await read_supply(service.ledger, row, query.kind, only_conflicts=query.status in ("open", "resolved"))
     counts = supply.select(query.status, field=query.field, source=query.source)

@@ -1,4 +1,4 @@
-"""The form that freezes and unfreezes a destination."""
+"""The dashboard's form for starting and ending a change freeze."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ router = APIRouter(dependencies=[CAN_DECIDE], route_class=PageRoute)
 
 
 class FreezeForm(BaseModel):
-    """The fields of the form. ``position`` is that of the freeze which it has shown."""
+    """The fields of the form. ``position`` is the log position of the freeze that the form showed."""
 
     command: Literal["freeze", "unfreeze"] = "freeze"
     reason: str = ""

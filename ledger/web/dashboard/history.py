@@ -1,4 +1,4 @@
-"""The page with the changes of a period, and its downloads."""
+"""The dashboard's History page, which lists past changes and offers them for download as CSV or as an audit report."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The pages about the whole installation: the overview with its chart, the page of a sync, and the system page."""
+"""The dashboard's Overview page with its activity chart, the detail page of each sync, and the System page."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ async def _load_details(ledger: Ledger, sync: SyncStatus) -> SyncDetails:
 
 @router.get("/syncs/{name}")
 async def show_sync(request: Request, service: Service, caller: CurrentCaller, name: SyncName) -> Response:
-    """Show a sync with its controls, needs and runs. A source without a schedule can have several destinations."""
+    """Show a sync with its controls, concerns and runs. An unscheduled source can have several destinations."""
     syncs = [sync for sync in await service.list_syncs(caller) if sync.name == name]
     if not syncs:
         raise NotFoundError(f"There is no sync '{name}'.", next_action="choose one on the overview")
@@ -156,7 +156,11 @@ async def _render_status(request: Request, service: WebService, reports: dict[in
 
 
 class Attention(NamedTuple):
-    """The line of a sync on the home page: its most urgent state, for how long, and all its needs but requests."""
+    """A sync's entry under "Needs attention".
+
+    ``state`` is the most urgent concern, and ``duration`` says how long that concern has lasted. ``summary`` describes
+    all concerns except waiting requests.
+    """
 
     sync: SyncStatus
     state: Concern
@@ -190,7 +194,7 @@ def _describe_concern(sync: SyncStatus, concern: Concern) -> str:
         case "proposed":
             return "changes wait for a merge"
         case "no_worker":
-            return "no worker runs it"
+            return "no worker runs this sync"
         case "problems":
             return _describe_problems(sync)
         case "rejected":

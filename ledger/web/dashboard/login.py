@@ -1,4 +1,4 @@
-"""Login with a token or through an identity provider, and logout."""
+"""The dashboard's login and logout routes. Users log in with a token or through single sign-on."""
 
 from __future__ import annotations
 

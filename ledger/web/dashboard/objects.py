@@ -1,4 +1,4 @@
-"""The search and the pages of objects."""
+"""The dashboard pages for finding objects, and for viewing an object's fields and history."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Rendering pages and error pages, and the filters, labels and colours that their templates use."""
+"""Functions that render the dashboard's pages, including error pages.
+
+This module also defines the Jinja2 filters, status labels and colours that the templates use.
+"""
 
 from __future__ import annotations
 
@@ -84,11 +87,11 @@ class Frame:
     only_destination: tuple[str, str] | None = None
 
     def needs_destination(self, item: Any) -> bool:
-        """Return whether to name the destination of anything with a ``url`` and a ``branch``: not if it is alone."""
+        """Return whether to show the ``url`` and ``branch`` of ``item``. The only destination needs no label."""
         return (item.url, item.branch) != self.only_destination
 
     def can_freeze(self, branch: str) -> bool:
-        """Return whether the user may freeze and unfreeze a branch. That of a proposal follows the default branch."""
+        """Return whether the user may freeze and unfreeze a branch. A proposal branch follows the default branch."""
         if not self.accepts_commands or self.caller is None or branch.startswith(BRANCH_PREFIX):
             return False
         return self.caller.has(Permission.DECIDE) and self.caller.sources is None
@@ -221,13 +224,13 @@ STATES: Mapping[str, State] = {
     # Runs
     "open": State("busy", "open", "Waiting for a writer"),
     "running": State("busy", "running", "A writer is applying the run"),
-    "stalled": State("warn", "stalled", "The run has started, but no writer holds the lease"),
+    "stalled": State("warn", "stalled", "The run has started, but no writer is active"),
     "applied": State("good", "applied", "Applied successfully"),
     "proposed": State("warn", "proposed", "Applied to a branch of its own, for a person to merge"),
-    "merged": State("good", "merged", "A person has merged its Proposed Change"),
-    "withdrawn": State("quiet", label_status("withdrawn"), "A later pass closed its Proposed Change"),
+    "merged": State("good", "merged", "A person has merged the run's Proposed Change"),
+    "withdrawn": State("quiet", label_status("withdrawn"), "A later pass closed the run's Proposed Change"),
     "deferred": State(
-        "warn", label_status("deferred"), "Approved, and proposed once the source's open proposal has ended"
+        "warn", label_status("deferred"), "Approved, but waiting until an earlier Proposed Change is merged or closed"
     ),
     "stopped": State("warn", "stopped", "Stopped between two operations; every outcome is known"),
     "failed": State("bad", "failed", "Infrahub did not apply the write"),
@@ -237,31 +240,35 @@ STATES: Mapping[str, State] = {
     "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
     "edit_kept": State("quiet", "edit kept", "A person chose to keep a manual edit in Infrahub"),
     "superseded": State(
-        "quiet", "superseded", "A later pass dropped or replaced its changes, or they were already waiting"
+        "quiet",
+        "superseded",
+        "A later pass cancelled or replaced this run's changes, or the same changes were already waiting for approval",
     ),
     # Syncs
-    "in_sync": State(
-        "good", "in sync", "Infrahub has what the source asks for, apart from what a setting leaves alone"
-    ),
+    "in_sync": State("good", "in sync", "Infrahub matches the source, except where the settings allow a difference"),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
     "problems": State("warn", "problems", "The last pass found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until something changes"),
     "failing": State("bad", "failing", "The last pass or run did not succeed"),
-    "pending": State("quiet", "needs a pass", "Only another pass can bring the data in sync, or confirm it"),
+    "pending": State(
+        "quiet", "needs a pass", "The sync must run again to update Infrahub, or to confirm that Infrahub is up to date"
+    ),
     "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
     # Changes
     "create": State("good", "create", "A new object"),
     "update": State("busy", "update", "An object with changed fields"),
     "delete": State("bad", "delete", "The object is removed from the destination"),
-    "release": State("warn", "release", "The source stops claiming an object or some of its fields"),
-    "conflict": State("warn", "conflict", "A value differs from that of its owner"),
+    "release": State("warn", "release", "The source releases ownership of an object or some of its fields"),
+    "conflict": State("warn", "conflict", "This source disagrees with the source that owns the field"),
     "protected": State("warn", "protected", "The plan overwrites a protected value"),
-    "skip": State("quiet", "not applied", "Held, rejected, a problem or left alone"),
-    "held": State("warn", "held", "It waits for a person, or behind another change"),
-    "left_alone": State("quiet", "left alone", "A setting, a rule or a person says not to touch it"),
-    "kept": State("quiet", "not in the source", "Not in the source. It stays at the destination."),
+    "skip": State(
+        "quiet", "not applied", "The change is waiting, was rejected, has a problem, or is skipped on purpose"
+    ),
+    "held": State("warn", "held", "The change is waiting for a person's decision, or for another change"),
+    "left_alone": State("quiet", "left alone", "Left unchanged because of a setting, a rule or a person's decision"),
+    "kept": State("quiet", "not in the source", "Not in the source. The object stays at the destination."),
     # Operations
-    "skipped": State("quiet", "left alone", "Not in the source. It stays at the destination."),
+    "skipped": State("quiet", "left alone", "Not in the source. The object stays at the destination."),
     "unknown": State("warn", "in doubt", "The write was not confirmed, and no check has shown its effect"),
     "seen": State("good", "effect seen", "The write was not confirmed, but a check found the planned result"),
     "not_seen": State("bad", "no effect seen", "The write was not confirmed, and a check found no trace of it"),
@@ -270,10 +277,10 @@ STATES: Mapping[str, State] = {
     ),
     "not_attempted": State("quiet", "not attempted", "No request was sent"),
     # Destinations
-    "live": State("busy", "writing", "A process holds the lease"),
-    "free": State("quiet", "idle", "No process holds the lease, and no command is queued"),
+    "live": State("busy", "writing", "A writer is active on this destination"),
+    "free": State("quiet", "idle", "No writer is active, and no command is queued"),
     "frozen": State("warn", "frozen", "Nothing is written until somebody unfreezes the destination"),
-    "no_writer": State("warn", "no writer", "Commands are queued, but no writer holds the lease"),
+    "no_writer": State("warn", "no writer", "Commands are queued, but no writer is active"),
     # Verification
     "intact": State("good", "intact", "The log is consistent with itself"),
     "tampered": State("bad", "verification failed", "Events or plans were changed, removed or added"),
@@ -289,7 +296,7 @@ PLACEHOLDER = "–"
 
 
 async def load_source_colours(ledger: Ledger) -> dict[str, str]:
-    """Return the CSS class of each source. They are handed out in the order of arrival, so a source keeps its own."""
+    """Return the CSS class of each source. Classes are assigned oldest source first, so colours stay stable."""
     sources = await ledger.runs.list_sources_by_age()
     return {source: f"series-{index % _SOURCE_COLOURS}" for index, source in enumerate(sources)}
 

@@ -1,4 +1,4 @@
-"""The review of a plan, the decision on it, and the planning of a revert."""
+"""The dashboard pages for reviewing a plan, approving or rejecting the plan, and planning a revert."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""The pages of runs and their operations."""
+"""The dashboard pages that show runs and their operations.
+
+A run is the execution of one plan. An operation is a single create, update or delete in that plan.
+"""
 
 from __future__ import annotations
 
