@@ -1,1 +1,1 @@
-"""Components that receive plan commits and apply them to their destinations."""
+"""Receive committed plans, apply them to Infrahub, and publish the resulting events to Kafka."""

@@ -1,8 +1,12 @@
-"""The intake, which moves plan commits from Kafka into the inbox. It never applies them.
+"""Move commits (requests to apply a plan) from Kafka into the inbox, the writers' queue in PostgreSQL.
 
-The lease decides who writes, and the inbox ignores duplicates, so rebalances and redeliveries are harmless (G2, G7).
-The intake only has to skip nothing (G10): it commits an offset after the messages before it are stored or recorded as
-refused. After any error it gives up its consumer. The service then starts a new one at the committed offsets.
+This component, the intake, never applies a plan. Kafka may deliver a message twice, or move a partition to a different
+consumer. Both are harmless, because the inbox ignores duplicates and a lease allows only one writer per destination
+(G2, G7).
+
+The intake must never skip a message (G10). It therefore commits a Kafka offset only after every earlier message has
+been stored or recorded as refused. After any error, the intake closes its consumer. The service then starts a new
+consumer at the committed offsets.
 """
 
 from __future__ import annotations
@@ -30,7 +34,7 @@ from ledger.store.ledger import Ledger
 _log = structlog.get_logger(__name__)
 
 _LEDGER_ERRORS = (LedgerUnavailableError, LedgerPermissionError, LedgerSetupError)
-"""Problems of the ledger, for which a message must not be refused."""
+"""Errors that the ledger causes. The message is not at fault, so it must not be refused."""
 
 _POLL_TIMEOUT_MS = 500
 
@@ -108,10 +112,10 @@ class Intake:
             await self._ledger.inbox.submit_commit(binding_id, commit, record_if_frozen=True)
 
     async def _match_upload(self, commit: PlanCommit) -> PlanCommit:
-        """Return a commit in its uploader's name, or unchanged if its plan was not uploaded."""
+        """Return the commit attributed to its uploader, or unchanged if its plan was not uploaded."""
         if uploaded := await self._ledger.uploads.find_commit(commit):
             is_same_claim = uploaded.principal == Principal(name=commit.actor)
-            return commit if is_same_claim else uploaded  # A claim keeps the location of its message.
+            return commit if is_same_claim else uploaded  # An unverified name keeps the message's location.
         if await self._ledger.uploads.names_upload(commit):  # In the inbox, it would use up the uploader's run ID.
             raise RefusalError(
                 f"The commit of run {commit.run_id} names an uploaded plan, but was not uploaded with a valid token.",
@@ -156,10 +160,10 @@ class _RebalanceCounter(ConsumerRebalanceListener):  # type: ignore[misc]  # aio
 
 
 class _TopicReader:
-    """Reads the commit topic from the group's offsets, unless those belong to an earlier topic of the same name.
+    """Reads the commit topic from the group's offsets, unless the topic was re-created since they were committed.
 
-    An offset of a deleted topic would skip the first messages of its successor. So each offset is committed together
-    with the topic's id, and the reader positions itself after every rebalance instead of leaving that to aiokafka.
+    An offset from a deleted topic would skip the first messages of the new topic. Each offset is therefore committed
+    with the topic's id. After every rebalance, the reader sets its own position instead of leaving that to aiokafka.
     """
 
     def __init__(self, settings: KafkaSettings, consumer: AIOKafkaConsumer, rebalances: _RebalanceCounter) -> None:
@@ -189,7 +193,7 @@ class _TopicReader:
             await self._check_topic_id()
 
         if self._rebalances.count != rebalance:
-            return {}  # aiokafka has chosen the offsets of this fetch. The next poll repeats it from ours.
+            return {}  # aiokafka chose the offsets of this fetch. The next poll fetches again from our offsets.
         if out_of_range:
             raise ApplyLedgerError(
                 f"Messages were deleted from Kafka topic '{self._settings.commits_topic}' before they were read.",
@@ -208,7 +212,7 @@ class _TopicReader:
         if self._topic_id not in (None, topic_id):
             raise UnavailableError(
                 f"Kafka topic '{topic}' was deleted and created again.",
-                next_action="commit again the runs that were still unread on the old topic",
+                next_action="if any commits on the old topic were still unread, commit those runs again",
             )
         self._topic_id = topic_id
 

@@ -1,13 +1,18 @@
-"""The relay, which publishes every event to Kafka at least once, in order for each binding.
+"""Publish every ledger event to Kafka at least once, keeping each destination's events in order.
 
-The ledger stores a cursor per binding, which advances after the brokers have acknowledged a batch. One relay at a time
-claims a cursor. A relay that wakes from a freeze can publish duplicates, but has lost its claim, so it cannot move the
-cursor and no event is skipped. If the topic is re-created, the cursors return to the first event.
+The publishing component is called the relay. For each destination, the ledger stores a cursor that points to the last
+published event. The cursor advances after the brokers have acknowledged a batch. If the topic is re-created, the
+cursors return to the first event.
 
-A log that loses events takes its cursor back with it. So the relay also reads the end of the topic, and leaves a
-binding out while its log lacks the last event there (ADR 0053).
+Only one relay at a time holds the lock on a cursor, and the lock expires. A relay that stalls and loses its lock may
+publish duplicates when it continues. However, it cannot move the cursor, so no event is skipped.
 
-The change feed has a relay of its own, with other cursors, so neither topic holds up the other (ADR 0014).
+If the database loses events, for example in a restore, the stored cursor is rolled back too and cannot reveal the loss.
+The relay therefore also reads each destination's last event from the topic. While that event is missing from the
+ledger, the relay publishes nothing for the destination (ADR 0053).
+
+The change feed is a second topic, which describes the changes to objects. It has a separate relay with separate
+cursors, so neither topic delays the other (ADR 0014).
 """
 
 from __future__ import annotations
@@ -69,7 +74,7 @@ class Relay:
     async def run(self, on_ready: Callable[[str], None]) -> None:
         """Publish new events until cancelled.
 
-        After each pass over the bindings, ``on_ready`` gets the reasons why some were left out, or "".
+        After each round, ``on_ready`` receives the reasons why any bindings were skipped, or an empty string.
 
         Raises:
             UnavailableError: The brokers or the ledger are unavailable, or the topic is missing or was re-created.
@@ -84,7 +89,7 @@ class Relay:
                 if not has_advanced:
                     await asyncio.sleep(_POLL_INTERVAL)
                 if await self._fetch_topic_id(producer) != topic_id:
-                    # The producer's partitions and sequence numbers are those of the deleted topic.
+                    # The producer still has the deleted topic's partitions and sequence numbers.
                     raise UnavailableError(
                         f"Kafka topic '{self._topic}' was deleted and created again.",
                         next_action="wait until the relay has published all events again",
@@ -93,7 +98,7 @@ class Relay:
     async def _publish_new_events(
         self, producer: AIOKafkaProducer, topic_id: str, topic_end: _TopicEnd, cursors: dict[int, bytes]
     ) -> bool:
-        """Publish one batch of each binding that is behind, and return whether there was one."""
+        """Publish one batch for each binding that has unpublished events, and return whether any binding succeeded."""
         rows = await self._ledger.bindings.list_all()
         behind = [row for row in rows if row.head_position and cursors.get(row.id) != row.head_hash]
         if behind:
@@ -116,7 +121,7 @@ class Relay:
     async def _publish_batch(
         self, producer: AIOKafkaProducer, topic_id: str, topic_end: _TopicEnd, row: BindingRow
     ) -> bytes:
-        """Publish the events that follow a binding's cursor, and return the hash of the event at its new position."""
+        """Publish the next batch of a binding's events, and return the hash of the event at the new cursor position."""
         claim = await self._ledger.workers.claim_relay(
             row.id, self._topic, owner=uuid.uuid4().hex, ttl=self._claim_seconds
         )
@@ -126,7 +131,7 @@ class Relay:
                 position = await self._ledger.workers.set_relay_topic(claim, topic_id)
             batch = self._ledger.events.iter_all(row.id, after=position, until=position + _BATCH_SIZE)
             events = [event async for event in batch]
-            # This follows the read, so that it also notices a failover just before it.
+            # Check after reading the events, so that a failover just before the read is noticed too.
             await self._witness.check(self._ledger, row.binding, topic_end.get_heads(row.binding))
             if not events:
                 return row.head_hash
@@ -182,7 +187,7 @@ class ChangeRelay(Relay):
         async for entries in iter_feed(self._ledger, row, events):
             messages = await asyncio.to_thread(_encode_entries, entries)
             for batch in _iter_batches(messages):
-                # One merge can outlast a claim. This renews it, and leaves the cursor where it is.
+                # Publishing one merge can take longer than a claim lasts. Renew the claim without moving the cursor.
                 await self._advance(claim, events[0].position - 1, events[0].prev_hash)
                 await self._send(producer, batch)
 
@@ -223,7 +228,7 @@ class _EventHeaders(BaseModel):
 
 
 class _TopicEnd:
-    """The last event of each binding on a topic, whichever relay has published it."""
+    """Tracks the last event of each binding on a topic, regardless of which relay published the event."""
 
     def __init__(
         self, settings: KafkaSettings, topic: str, producer: AIOKafkaProducer, consumer: AIOKafkaConsumer

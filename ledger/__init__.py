@@ -1,4 +1,4 @@
-"""The Python API of apply-ledger. Import its class, arguments, results and errors from here.
+"""The Python API of apply-ledger. Import ``Application`` and its argument, result and error types from here.
 
 Example::
 

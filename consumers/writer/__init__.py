@@ -1,29 +1,32 @@
-"""The writer, which applies committed plans to a destination and records every outcome in the ledger.
+"""Apply committed plans to a destination, and record every outcome in the ledger.
 
-A command passes through these modules in order: ``worker`` waits for it, ``writer`` claims the ``lease``, ``run``
-takes the plan through ``admission``, and ``apply`` sends its operations and appends their outcomes to the ``log``. A
-plan that is proposed takes the way through ``delivery``.
+A command, such as a request to apply a plan, goes through these modules in order:
 
-These terms recur here, and in ``ledger.store`` and ``ledger.projections``:
+1. ``worker`` waits for the command.
+2. ``writer`` acquires the exclusive right to write, and ``lease`` keeps renewing that right.
+3. ``run`` verifies the plan with the checks in ``admission``.
+4. ``apply`` sends the plan's operations, and ``log`` records their outcomes.
 
-binding, position
-    An Infrahub server and a branch, and the number of an event in that binding's log.
-lease, epoch, fenced
-    The right to write to a binding for some seconds, and the number of its claim. The database refuses, or *fences*,
-    a writer whose epoch is not the latest.
-run, ordinal, attempt, outcome
-    The applying of one plan, the index of an operation in it, one try at that operation, and the event about its
-    result: applied, skipped, failed (proven to have written nothing) or unknown.
-marker, in doubt, settle period
-    The record that an operation is in flight. If its outcome is unknown, the operation is in doubt, and no write is
-    sent for a while, because Infrahub may still be working on that one.
-check, effect
-    The read that follows the settle period, in ``recovery``, and what it finds: seen, not seen or unclear.
-stale, fresh
-    A plan is stale once its source has applied a later one, and fresh while the destination has what it observed.
-hold, request, remainder
-    A reason why a plan waits, the event that asks for a decision, and the new run that goes on waiting after some
-    changes were rejected or withdrawn.
-delivery, proposal
-    Applying a plan to a branch of its own, and the Proposed Change that follows.
+If a plan needs a Proposed Change in Infrahub, ``delivery`` applies the plan to a new branch instead.
+
+This package, ``ledger.store`` and ``ledger.projections`` use the following terms:
+
+- A *binding* is an Infrahub server and a branch. Each binding has its own log of events. An event's *position* is its
+  number in that log.
+- A *lease* is the exclusive right to write to a binding for a limited time. Each new lease has a higher number, called
+  its *epoch*. The database refuses (*fences*) a writer whose epoch is out of date.
+- A *run* is the execution of one plan. An *ordinal* is the index of an operation in the plan.
+- An *attempt* is one try at an operation. Its *outcome* is applied, skipped, failed (proven to have written nothing) or
+  unknown.
+- A *marker* is a database record which says that an operation is in flight.
+- An operation with an unknown outcome is *in doubt*. Infrahub may still be processing the operation, so the writer
+  pauses for a *settle period*.
+- After the settle period, ``recovery`` *checks* the write by reading the object. The write's *effect* is recorded as
+  seen, not seen or unclear.
+- A plan is *stale* once its source has applied a later plan. A plan is *fresh* while the destination still has the
+  values that the planner saw.
+- A *hold* is a reason why a plan must wait for a person. A *request* is the event that asks for the decision.
+- If some changes of a waiting plan are rejected or withdrawn, the other changes keep waiting as a new run, the
+  *remainder*.
+- *Delivery* applies a plan to a new branch. The *proposal* is the Proposed Change for that branch.
 """

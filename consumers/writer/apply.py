@@ -1,7 +1,8 @@
-"""The apply loop: send a plan's operations in order and record each outcome.
+"""Send a plan's operations to Infrahub in order, and record each outcome.
 
-An operation's in-flight marker is durable before its request is sent. If this process dies, or loses the lease or the
-ledger, the marker remains and the next writer records the operation as unknown (G4).
+Before each operation is sent, a marker is stored in the database to say that the operation is in flight. The marker
+remains if this process dies, loses its lease (the right to write) or cannot reach the database. The next writer then
+finds the marker, and records the operation's outcome as unknown (G4).
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ from ledger.plan.validate import find_unsent_nulls
 _log = structlog.get_logger(__name__)
 
 _MAX_GUARD_TRIES = 3
-"""How often one attempt starts again because the lease guard stopped it before its first write."""
+"""The maximum number of tries for an attempt that the lease guard keeps stopping before its first write."""
 
 _MIN_SETTLE_WAIT = 0.01
 
@@ -55,7 +56,7 @@ class RefusedMidway(Exception):
 
 
 class MergeInProgress(Exception):
-    """A write met a merge. Every outcome is recorded, and the caller must admit the run again after the merge."""
+    """A merge blocked a write. Every outcome is recorded, and the caller must admit the run again after the merge."""
 
 
 class ApplyLoop:
@@ -71,7 +72,7 @@ class ApplyLoop:
         inbox_id: int,
         check_writes: Callable[[], Awaitable[None]],
     ) -> None:
-        """Set up the loop. ``guard`` is the destination's, and ``inbox_id`` is the command being executed.
+        """Set up the loop. ``guard`` is the destination's lease guard, and ``inbox_id`` identifies the command.
 
         ``check_writes`` checks the recorded unknown outcomes. See ``recovery.checks``.
         """
@@ -102,7 +103,7 @@ class ApplyLoop:
             MergeInProgress, ShutdownRequested, DestinationFrozenError: The run stays open.
             StoreError, LeaseLostError: This process cannot record anything more.
             DestinationUnavailableError, LeaseExpiringError: A check could not be made. The run stays open.
-            CancelledError: An operation in flight was recorded as unknown. Without one, the run stays open.
+            CancelledError: If an operation was in flight, it was recorded as unknown. Otherwise the run stays open.
             Exception: An unexpected error. The run has been given a terminal event.
         """
         try:
@@ -138,7 +139,10 @@ class ApplyLoop:
         await self._end_applied()
 
     async def _apply(self, operation: PlannedOperation, ordinal: int) -> Outcome:
-        """Attempt an operation as often as the policy allows, and return the last outcome. It may still be queued."""
+        """Attempt an operation as often as the policy allows, and return the last outcome.
+
+        That outcome may not have been appended to the log yet.
+        """
         operation_id = operation.operation_id
         while True:
             attempt = AttemptKey(operation_id, ordinal, self._history.count_attempts(operation_id) + 1)
@@ -170,7 +174,7 @@ class ApplyLoop:
                 self._keeper.extend_settle_period(self._settings.converge_wait * 2 ** (unknown_outcomes - 1))
 
     async def _try_checking_write(self) -> bool:
-        """Record an unknown outcome and check it. Return False if the read is turned away, as with an invalid token."""
+        """Record an unknown outcome and check it. Return False if the read is refused, as with an invalid token."""
         await self._log.flush()
         try:
             await self._check_writes()
@@ -181,7 +185,7 @@ class ApplyLoop:
         return True
 
     def _complete_update(self, operation: PlannedOperation) -> PlannedOperation:
-        """Add what an update's line does not contain: the node that this run created, and the observed values."""
+        """Add the data that an update's plan line lacks: the id of a node created by this run, and observed values."""
         if operation.created_by is not None:
             node_id = self._history.node_ids.get(operation.created_by)
             operation = operation.model_copy(update={"destination_id": node_id})
@@ -218,7 +222,10 @@ class ApplyLoop:
             await self._control.raise_if_requested()
 
     async def _wait_for_merge(self) -> None:
-        """Wait at least once, because Infrahub blocks writes a little longer than it shows a branch as merging."""
+        """Wait until no branch is being merged.
+
+        This always waits at least once, because Infrahub keeps blocking writes briefly after a merge appears to end.
+        """
         while True:
             self._report_progress("merging")
             await self._control.sleep(self._settings.poll_interval)
@@ -397,15 +404,15 @@ def classify_stopped_request(error: ApplyLedgerError, *, sent: bool) -> Operatio
 
 
 def _can_retry(outcome: Outcome, *, is_sure_refusal: bool) -> bool:
-    """Return whether sending the operation again can settle its outcome."""
+    """Return whether sending the operation again can resolve its unknown outcome."""
     if not isinstance(outcome, OperationUnknown) or outcome.remedy is not Remedy.RETRY:
         return False
-    # A denied permission or an invalid token takes a person. An overloaded server also refuses, but recovers.
+    # A person must fix a denied permission or an invalid token. An overloaded server also refuses, but recovers.
     return not (is_sure_refusal and outcome.rejected)
 
 
 def _has_met_merge(outcome: Outcome) -> bool:
-    """Return whether Infrahub turned a write away because a merge was in progress."""
+    """Return whether Infrahub refused a write because a merge was in progress."""
     return isinstance(outcome, OperationUnknown) and outcome.server_code == "MERGE_IN_PROGRESS"
 
 

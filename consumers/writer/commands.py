@@ -1,4 +1,4 @@
-"""Selection and parsing of the commands in a binding's inbox."""
+"""Select and parse the commands that wait in a destination's queue (the inbox)."""
 
 from __future__ import annotations
 
@@ -15,14 +15,16 @@ from ledger.store.ledger import Ledger
 
 
 async def prepare_queue(ledger: Ledger, keeper: LeaseKeeper) -> list[RunCommand]:
-    """Close the stop commands of runs that have ended, and return the commands to execute, in this order.
+    """Close the stop commands of runs that have ended, and return the commands to execute.
 
-    1. ``narrow`` commands. Each replaces a waiting plan by a smaller one (see ``narrowing``). A commit that withdraws
-       changes of that plan must find them in the smaller one.
-    2. ``commit`` and ``resume`` commands, oldest first.
-    3. The commands of approved runs whose source has a queued commit, because that may withdraw their changes.
+    The commands are returned in this order:
 
-    A ``stop`` command is never returned. The run that it names looks for it.
+    1. ``narrow`` commands come first. Each replaces a waiting plan with a smaller plan (see ``narrowing``). A later
+       commit that withdraws waiting changes must find those changes in the smaller plan.
+    2. ``commit`` and ``resume`` commands follow, oldest first.
+    3. An approved run comes last if its source has a queued commit, because that commit may withdraw the run's changes.
+
+    A ``stop`` command is never returned, because each run polls for its own stop command.
     """
     binding_id = keeper.lease.binding_id
     commands = await ledger.inbox.list_open_commands(binding_id)

@@ -1,7 +1,7 @@
-"""Requests to end a run early: a stop command, Ctrl-C or a shutdown.
+"""Handle requests to end a run early: a stop command, Ctrl-C or a shutdown.
 
-A write is never abandoned, so a run stops only between operations. A read is safe to abandon, so a destination that
-hangs does not hold up a request.
+A write is never abandoned, so a run stops only between operations. A read is safe to abandon, so a run can stop even
+while it waits for a read from an unresponsive server.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ TRANSIENT_READ_ERRORS = (DestinationUnavailableError, LeaseExpiringError)
 
 
 class StopRequested(Exception):
-    """Somebody asked to stop the run. ``inbox_id`` is that of the stop command, if there is one."""
+    """Somebody asked to stop the run. ``inbox_id`` identifies the stop command, if there is one."""
 
     def __init__(self, principal: Principal, reason: str, inbox_id: int | None = None) -> None:
         super().__init__(reason)
@@ -45,11 +45,11 @@ class ShutdownRequested(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Signals:
-    """The events with which a process ends its own writer.
+    """The asyncio events that a process sets to end its own writer.
 
     Attributes:
         shutdown: Leaves the current run open.
-        interrupt: Stops the run ``own_run`` in the name of ``principal``. Anybody else's run is left open.
+        interrupt: Stops the run ``own_run`` on behalf of ``principal``. Any other run is left open.
     """
 
     shutdown: asyncio.Event
@@ -98,7 +98,7 @@ class RunControl:
             raise ShutdownRequested
 
     async def sleep(self, seconds: float, *, until: asyncio.Future[Any] | None = None) -> None:
-        """Sleep for ``seconds``, but no longer than until a signal arrives or ``until`` completes."""
+        """Sleep for ``seconds``, or until a signal arrives or ``until`` completes, whichever happens first."""
         await wait_for_any([self._signals.shutdown, self._signals.interrupt], seconds, until)
 
     async def read(self, read: Callable[[], Awaitable[_T]]) -> _T:

@@ -1,11 +1,13 @@
-"""What the writer does during a freeze (ADR 0087).
+"""Hold back writes while an operator has frozen a destination (ADR 0087).
 
-Suppose that ``main`` is frozen while operation 7 of a run is in flight. The writer gets the response, and asks the
-database for the marker of operation 8, which it refuses. The writer records the outcome of 7 and leaves the run open,
-as it does at a shutdown. After the freeze, the next writer admits the rest of the plan again and goes on with 8.
+Suppose that ``main`` is frozen while operation 7 of a run is in flight. The writer receives the response as usual.
+Before sending operation 8, the writer must register it in the database, and the database refuses because of the freeze.
+The writer records the outcome of operation 7 and leaves the run open, as it does at a shutdown. After the freeze, the
+next writer verifies the rest of the plan again and continues with operation 8.
 
-A branch ``week1`` is not frozen with ``main``, so its queue keeps moving. A plan there that has branch-agnostic writes
-is refused, and can be resumed after the freeze.
+Freezing ``main`` does not freeze another branch, such as ``week1``, so plans for ``week1`` are still applied. The
+exception is a plan with branch-agnostic writes, which would change ``main`` too. Such a plan is refused, and can be
+resumed after the freeze.
 """
 
 from __future__ import annotations
@@ -23,7 +25,10 @@ from ledger.store.ledger import Ledger
 
 
 async def select_executable(ledger: Ledger, binding_id: int, commands: Sequence[RunCommand]) -> Sequence[RunCommand]:
-    """Return the commands that no freeze holds up: during one, those that narrow a request or lead to a stop."""
+    """Return the commands that may run now.
+
+    During a freeze, these are only ``narrow`` commands and the commands of runs that somebody has asked to stop.
+    """
     if not commands or await ledger.freezes.get(binding_id) is None:
         return commands
     open_commands = await ledger.inbox.list_open_commands(binding_id)
@@ -43,7 +48,7 @@ def find_agnostic_operations(plan: AdmittedPlan, history: RunHistory) -> set[str
 
 
 async def check_default_branch(freezes: FreezeQueries, binding_id: int, base_id: int, run_id: str) -> Sequence[Finding]:
-    """Return why a run with branch-agnostic writes is refused, if only the default branch ``base_id`` is frozen."""
+    """Refuse a run's branch-agnostic writes if the default branch ``base_id`` is frozen but the run's branch is not."""
     freeze = await freezes.get(base_id)
     if freeze is None or await freezes.get(binding_id) is not None:
         return ()

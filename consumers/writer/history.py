@@ -1,7 +1,8 @@
-"""What a writer knows about a run: the :class:`Run`, and the result of each operation.
+"""Reconstruct the state of a run, and the result of each operation, from the run's events.
 
-It is read from the log and not from the projections, which other roles can change. Resumption, takeover and attempt
-numbers depend only on it, so they survive the death of a process.
+The writer reads the event log rather than the tables derived from it, because other database roles can change those
+tables. This history is all that a writer needs to resume a run, take over from a dead writer and number its attempts.
+All three therefore work after a crash.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ class RunHistory:
         in_doubt: The operations with an unknown outcome and no later success, whatever a check has found.
         seen: The first check that has seen the effect of each operation.
         adopted: The creates whose object somebody else may have made.
-        unchanged_fields: The fields of each applied update that had its values before the run began, if any.
+        unchanged_fields: For each applied update, any fields that already had the desired values before the run began.
         last_ordinal: The ordinal of the last outcome.
     """
 
@@ -60,7 +61,7 @@ class RunHistory:
 
     @property
     def done(self) -> int:
-        """The number of applied and skipped operations. A run keeps their order, so this is also the next ordinal."""
+        """The number of applied and skipped operations. Operations run in order, so this is also the next ordinal."""
         return len(self.node_ids) + len(self.skipped)
 
     @property
@@ -144,7 +145,7 @@ class RunHistory:
 
 
 async def read_history(run_id: str, events: AsyncIterator[StoredEvent]) -> RunHistory:
-    """Return the history that all events of a run give, in stored order.
+    """Build a run's history from all of its events, which must be in stored order.
 
     Raises:
         TamperingError: An event was edited.

@@ -1,10 +1,13 @@
-"""The holder's side of a lease: renewal, the local deadline and the check before each request (G2).
+"""Renew a writer's lease, and keep every request to Infrahub within the lease's lifetime (G2).
 
-The database grants the lease by its own clock and checks the epoch in every append, but it cannot stop a request to the
-destination. The holder therefore keeps a local deadline: the time just before it sent the claim or renewal, plus the
-TTL. It never starts a request whose timeout could pass that deadline.
+A lease is the exclusive, expiring right to write to a destination. The database grants the lease by its own clock, and
+refuses events from a writer that has been replaced. However, the database cannot stop a request to Infrahub.
 
-One gap remains: a process that freezes between the check and the socket write still sends that request when it wakes.
+The writer therefore keeps a local deadline. It notes the time just before it acquires or renews the lease, and adds the
+lease's duration. The writer never starts a request that could still be running at that deadline.
+
+One risk remains. If a process is suspended between this check and the socket write, it still sends the request when it
+wakes.
 """
 
 from __future__ import annotations
@@ -78,7 +81,7 @@ async def run_to_completion(work: Coroutine[Any, Any, _T]) -> _T:
 
 
 class LeaseKeeper:
-    """A context manager that renews a claimed lease, appends under it and releases it.
+    """A context manager that keeps a lease renewed, appends events under the lease, and releases it on exit.
 
     Attributes:
         head: The last event that this writer has seen. An append fails if the log no longer has it.
@@ -172,7 +175,7 @@ class LeaseKeeper:
                 await self._store.append(self.lease, [], close_commands=[(inbox_id, "done")], known_head=self.head)
 
     async def renew_if_needed(self) -> None:
-        """Renew the lease if half of the time in which a request may start has passed.
+        """Renew the lease if half of the window for starting requests has passed.
 
         Raises:
             LeaseLostError, FencedError: The lease is lost, or could not be renewed in time.
@@ -222,7 +225,7 @@ class LeaseKeeper:
     async def _close(self) -> None:
         if self._renewal is not None:
             self._renewal.cancel()
-            # This runs shielded in a task of its own, so a cancellation here can only be that of the renewal.
+            # This method is shielded in its own task, so a cancellation here can only come from the renewal task.
             with suppress(asyncio.CancelledError):
                 await self._renewal
         if self._lost is None:
@@ -257,10 +260,10 @@ class LeaseKeeper:
 
 
 class LeaseGuard:
-    """Keeps the requests of one run within the lease. The Infrahub client calls it immediately before each one.
+    """Keeps the requests of one run within the lease. The Infrahub client calls it just before each request.
 
     Attributes:
-        writes: The number of requests let through that can write. The apply loop resets it for each attempt.
+        writes: The number of write requests that were allowed. The apply loop resets it for each attempt.
     """
 
     def __init__(self, keeper: LeaseKeeper) -> None:

@@ -1,7 +1,7 @@
-"""The log of one run: its events and its in-flight marker.
+"""Record the events of one run, and the marker that identifies the operation in flight.
 
-An event is first queued, and then appended together with the next marker or with the end of the run. An operation
-therefore costs one transaction, and at most one operation is ever uncertain (G4).
+Events are first queued in memory. They are then stored in the same transaction as the next operation's marker, or as
+the run's final event. Each operation therefore costs one transaction, and at most one operation is ever uncertain (G4).
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class RunLog:
             self._settle = self.keeper.settings.settle_seconds
 
     def add_observation(self, attempt: AttemptKey, observation: WriteObserved) -> None:
-        """Queue what the check of an unknown outcome has found."""
+        """Queue the result of checking an unknown outcome."""
         self._queue_for_attempt(attempt, observation)
 
     def _queue_for_attempt(self, attempt: AttemptKey, body: OutcomeBody | WriteObserved) -> None:
@@ -100,7 +100,7 @@ class RunLog:
         self._queue(replace(event, detail=detail))
 
     async def skip(self, operation_id: str, ordinal: int) -> None:
-        """Queue the outcome of a recorded delete, which is never sent. Consecutive ones share an append."""
+        """Queue the outcome of a recorded delete, which is never sent. Consecutive skips share an append."""
         self.add_outcome(AttemptKey(operation_id, ordinal, 1), OperationSkipped(reason="recorded delete"))
         if len(self._queued) >= _MAX_QUEUED:
             await self.flush()

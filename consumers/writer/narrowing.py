@@ -1,7 +1,7 @@
-"""Narrowing a request: some changes are rejected or withdrawn, and the others go on waiting.
+"""Remove rejected or withdrawn changes from a plan that waits for approval. This is called narrowing.
 
-A plan never changes (G1), so the others become a new run with its own checksum, the *remainder*. It is built from the
-ledger's copy of the plan, and exists only there.
+A plan is immutable (G1), so the remaining changes become a new run with its own checksum. This run, the *remainder*,
+keeps waiting. The remainder is built from the ledger's copy of the original plan, and is stored only in the ledger.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from ledger.store.ledger import Ledger
 
 
 async def narrow_rejected(ledger: Ledger, binding_id: int, run_id: str) -> None:
-    """Let the changes that a rejection does not name wait as a new run. This needs the writer's role, but no lease."""
+    """Move the changes that were not rejected into a new waiting run. This needs the writer's role, but no lease."""
     approval = await ledger.approvals.get(binding_id, run_id)
     if approval is not None and approval.rejection is not None:
         await _narrow(ledger, binding_id, approval, set(map(TargetId, approval.rejection.targets)))
@@ -43,7 +43,7 @@ async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: Plan
     transfers = await ledger.sources.read_transfers(keeper.lease.binding_id)
     for run_id, withdrawn in manifest.withdraws.items():
         approval = await ledger.approvals.get(keeper.lease.binding_id, run_id)
-        # A pass says nothing about a revert, nor about another source.
+        # A pass cannot withdraw a revert, or another source's changes.
         if approval is None or approval.request.reverts is not None:
             continue
         targets = set(map(TargetId, withdrawn))
@@ -56,7 +56,10 @@ async def record_withdrawals(ledger: Ledger, keeper: LeaseKeeper, manifest: Plan
 async def supersede_lapsed_reverts(
     approvals: ApprovalQueries, keeper: LeaseKeeper, manifest: PlanManifest, source: str, max_deletes: int
 ) -> None:
-    """Let a revert replace the earlier one of the same run that a lower ``max_deletes`` has held. No pass does that."""
+    """Supersede an earlier revert of the same run, if that revert waits because ``max_deletes`` used to be lower.
+
+    Passes never withdraw reverts, so the new revert has to replace the earlier revert itself.
+    """
     if manifest.reverts is None:
         return
     for approval in await approvals.list_pending(keeper.lease.binding_id, source):
@@ -80,8 +83,8 @@ async def _withdraw_from_request(
     ledger: Ledger, keeper: LeaseKeeper, approval: Approval, targets: set[TargetId], by_run: str
 ) -> None:
     binding_id = keeper.lease.binding_id
-    # The request may have been narrowed since the pass read it, for example by the pass's own safe plan. Its changes
-    # then wait in its remainder, or in the remainder of that.
+    # The request may have been narrowed since the pass read it, for example by the pass's own safe plan. Follow the
+    # chain of remainders to the run in which the changes wait now.
     pending: Approval | None = approval
     while pending is not None and not pending.is_pending:
         pending = await ledger.approvals.get(binding_id, pending.remainder) if pending.remainder else None
@@ -127,7 +130,7 @@ async def _narrow(ledger: Ledger, binding_id: int, approval: Approval, targets: 
 
 
 def _remove_changes(artifact: PlanArtifact, targets: Collection[TargetId]) -> PlanContent:
-    if artifact.coverage is None:  # Nothing records what its changes need, so none is known to work alone.
+    if artifact.coverage is None:  # The dependencies are not recorded, so no change is known to work alone.
         return PlanContent()
     content = artifact.content
     rest, _ = split_plan(content, {*targets, *find_dependents(content.changes, targets)})
@@ -137,7 +140,7 @@ def _remove_changes(artifact: PlanArtifact, targets: Collection[TargetId]) -> Pl
 def _select_holds(
     approval: Approval, original: PlanManifest, content: PlanContent, rule_holds: list[Hold]
 ) -> list[Hold]:
-    """Return why the remainder waits. It needs an approver if the request did, however small it has become."""
+    """Return the remainder's holds. If the original request needed an approver, so does even the smallest remainder."""
     request = approval.request
     # The lines say nothing about a hold that the writer added. Admission adds it again if it still applies.
     causes = {hold.cause for hold in original.holds or () if may_apply(hold.cause, content.lines)}

@@ -1,7 +1,8 @@
-"""The node ids of the peers that a write sends, as its outcome records them (ADR 0054).
+"""Record the node ids of the objects that a write links to, which Infrahub calls peers (ADR 0054).
 
-A plan links the port ``eth9`` to the device named ``sw1``. The writer looks that name up and sends the node id. The
-outcome then has ``{"peer_ids": {"device": ["18a2..."]}}``, which stays true whichever device is called ``sw1`` later.
+For example, a plan links the port ``eth9`` to the device named ``sw1``. The writer looks up that name and sends the
+device's node id. The recorded outcome then contains ``{"peer_ids": {"device": ["18a2..."]}}``. This record stays
+correct even if a different device is named ``sw1`` later.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ BodyT = TypeVar("BodyT", bound=Body)
 
 
 class PeerRecorder:
-    """A :class:`PeerResolver` that keeps the answers which another has given during one attempt."""
+    """Wraps a :class:`PeerResolver`, and remembers the ids that it returns during one attempt."""
 
     def __init__(self, resolver: PeerResolver) -> None:
         self._resolver = resolver
@@ -39,7 +40,7 @@ class PeerRecorder:
         self._resolver.remember(kind, identity, node_id)
 
     def start_attempt(self) -> None:
-        """Forget the answers so far, because a write can pass a name to another node."""
+        """Forget the remembered ids, because a write can move a name to a different node."""
         self._node_ids.clear()
 
     def get_peer_ids(self, operation: PlannedOperation) -> dict[str, list[str]]:
@@ -53,7 +54,7 @@ class PeerRecorder:
 def collect_peer_ids(
     operation: PlannedOperation, find_node_id: Callable[[str, Identity], str | None]
 ) -> dict[str, list[str]]:
-    """Return the ids of an operation's peers by field, in the plan's order, where all of a field's ids are found."""
+    """Return the ids of an operation's peers by field, in the plan's order. Omit a field if any id is unknown."""
     peer_ids = {}
     for reference in operation.relationships or ():
         if looks_secret(reference.field, reference.value):  # Events are published, and an id would undo the mask.

@@ -1,8 +1,11 @@
-"""The record in the log of the writer's policy, and of the schema that it writes to.
+"""Record a destination's policy and Infrahub's schema in the event log.
 
-Planners on other hosts read the policy from there, and it holds for a later writer whose settings have none. Once a
-worker has declared it, only a worker that starts can change it. So neither two workers with different settings nor an
-`apply` from another folder can change it between runs (ADR 0051).
+The policy consists of settings such as the approval rules and the precedence of sources. Planners on other hosts read
+the policy from the log. The recorded policy also applies to a later writer that has no policy in its own settings.
+
+Once a worker has declared a policy, the policy can change only when a worker starts. Two workers with different
+settings therefore cannot switch the policy back and forth between runs. Running `apply` from a folder with different
+settings cannot change the policy either (ADR 0051).
 """
 
 from __future__ import annotations
@@ -67,7 +70,7 @@ async def record_policy(
 ) -> PolicyChanged:
     """Return the policy in force, and append ``policy.changed`` if it differs from the record.
 
-    ``base`` is the binding of the default branch, if this is the writer of another.
+    ``base`` is the binding of the default branch, or None if the writer is on the default branch itself.
 
     Raises:
         ConfigurationError: The settings, or the recorded approval rules, do not match the schema.
@@ -83,14 +86,15 @@ async def record_policy(
     policy = await policies.read(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
     if is_worker_start and declared:
         if policy.set_by == "default_branch" and (former := await policies.get_worker_policy(lease.binding_id)):
-            # The branch has only inherited while its own worker was away.
+            # The branch inherited a policy only because its own worker was not running.
             policy = former.model_copy(update={"approve_deletes": policy.approve_deletes})
         policy = policy.model_copy(update=declared | {"set_by": "worker"})
     elif policy.set_by is None:
         policy = policy.model_copy(update=declared)
     elif ignored := policy.list_differences(declared):
         _log.warning(
-            "these settings differ from the recorded policy, which holds until `apply-ledger work` starts with them",
+            "these settings differ from the recorded policy, "
+            "and are ignored until `apply-ledger work` starts with them",
             settings=", ".join(ignored),
         )
     if not is_worker_start:  # A recorded rule would silently stop matching once its kind is renamed.
@@ -103,7 +107,7 @@ async def record_policy(
 
 
 async def record_inheritance(session: WriterSession, base: DestinationBinding) -> None:
-    """Let a branch inherit from the default branch ``base`` again, if no worker has the entry that set its policy."""
+    """Let a branch inherit the policy of ``base`` again, if no worker declares the branch in its settings any more."""
     ledger, binding = session.ledger, session.binding
     position, recorded = await ledger.policies.get_last(session.binding_id)
     if recorded.set_by != "worker" or await ledger.workers.has_entry(binding):
@@ -113,19 +117,20 @@ async def record_inheritance(session: WriterSession, base: DestinationBinding) -
     await session.keeper.record(policy, key=position)
 
     log = _log.bind(url=binding.url, branch=binding.branch)
-    log.info("no worker has an entry for this branch any more, so it inherits the default branch's policy")
+    log.info("no worker declares this branch any more, so the branch inherits the default branch's policy")
     if kept := policy.list_differences(dict(inherit_policy(base_policy, None))):
         log.warning(
-            "these stricter settings of the branch's former entry are still in force",
+            "these stricter settings from the branch's former [[destination]] are still in force",
             settings=", ".join(kept),
-            next_action="To lift them, start a worker once with an entry that sets them to their defaults.",
+            next_action="To remove these settings, start a worker once with a [[destination]] for the branch "
+            "that sets them to their defaults.",
         )
 
 
 async def record_schema(
     ownership: OwnershipQueries, keeper: LeaseKeeper, schema: DestinationSchema, plan: PlanArtifact, *, is_branch: bool
 ) -> None:
-    """Append ``schema.recorded`` for the kinds that are new in a plan, and for those that have changed."""
+    """Append ``schema.recorded`` for each kind that a plan uses for the first time, and each kind that has changed."""
     kinds = await asyncio.to_thread(_collect_plan_kinds, plan)
     history = await ownership.read_field_history(keeper.lease.binding_id)
     for number, change in enumerate(history.find_changes(schema, kinds, is_branch=is_branch), start=history.count):

@@ -1,4 +1,4 @@
-"""The refusal of a run: which errors are the plan's fault, and the ``plan.refused`` event that explains them (G11)."""
+"""Decide whether an error is a reason to refuse a plan, and record refusals as ``plan.refused`` events (G11)."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from ledger.plan.errors import StoppedBeforeStartError
 from ledger.store.inbox import RunCommand
 
 RETRY_LATER_ERRORS = (ConfigurationError, UnavailableError)
-"""Problems that are not the plan's, and after which the command stays open for this writer or another."""
+"""Errors that are not the plan's fault. The command stays open, so that any writer can try again."""
 
 _EXHAUSTION_ERRNOS = frozenset({errno.ENOMEM, errno.EMFILE, errno.ENFILE, errno.ENOSPC, errno.EDQUOT})
 _ACCESS_CAUSES = frozenset(
@@ -34,7 +34,7 @@ _ACCESS_CAUSES = frozenset(
 
 
 class HandoverRequested(Exception):
-    """This host was denied access to the destination. The command stays open, because another host may have it."""
+    """This host was denied access to the destination. The command stays open, because another host may have access."""
 
     def __init__(self, error: DestinationReadError) -> None:
         super().__init__(error.message)
@@ -48,7 +48,7 @@ def raise_if_access_denied(exception: Exception) -> None:
 
 
 def raise_unless_plans_fault(run_id: str, exception: Exception) -> None:
-    """Raise if an exception is no reason to refuse the plan, because a later attempt may not meet it."""
+    """Raise if an exception does not justify refusing the plan, because a later attempt may succeed."""
     if isinstance(exception, (StoreError, LeaseLostError, LeaseExpiringError, *RETRY_LATER_ERRORS)):
         raise exception
     exhausted = _find_exhausted_resource(exception)
@@ -70,7 +70,7 @@ def _find_exhausted_resource(exception: BaseException) -> str | None:
 
 
 def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
-    """Return the findings of the refusal that an exception causes."""
+    """Convert an exception to the findings of a refusal."""
     if isinstance(exception, ApplyLedgerError):
         return [_complete_finding(finding) for finding in exception.findings]
     if isinstance(exception, StopRequested):
@@ -91,7 +91,7 @@ def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
 
 
 def _complete_finding(finding: Finding) -> Finding:
-    """Give all four parts of a refusal (G11) to a general error, such as an invalid token."""
+    """Fill in the parts that every refusal needs (G11) for a general error, such as an invalid token."""
     if finding.checked:  # Only a ``RefusalError`` sets this.
         return finding
     parts = {"checked": "the plan and its destination", "expected": "both to be readable", "found": finding.code}
@@ -117,7 +117,10 @@ async def record_refusal(
 async def _truncate_findings(
     plans: PlanQueries, findings: Sequence[Finding]
 ) -> tuple[list[Finding], Truncation | None]:
-    """Return the findings that fit into an event. If some do not, store as many as a detail holds (G11)."""
+    """Return the findings that fit into an event.
+
+    Store a longer list in ``ledger.detail``, up to its size limit (G11).
+    """
     encoded = [canonical_json_bytes(finding.model_dump(mode="json")) for finding in findings]
     kept = _count_fitting(encoded, MAX_BODY_BYTES // 2)  # The other half is for the event's other fields.
     if kept == len(findings):

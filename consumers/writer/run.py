@@ -1,11 +1,13 @@
-"""Execution of one commit or resume command: prepare, admit the plan, decide on it, and apply the decision.
+"""Execute one command that starts or resumes a run.
 
-A plan that passes admission is applied, waits for approval, or is *delivered*: applied to a branch of its own, for
-which a Proposed Change is then opened. A delivered run passes through here twice. The default branch's writer admits it
-and hands it to ``delivery``, which calls :func:`execute_command` again as the writer of the new branch.
+The writer reads the plan and verifies it (see ``admission``). A valid plan is then applied directly, waits for
+approval, or is *delivered*. Delivery means that the plan is applied to a new branch, and a Proposed Change is opened.
 
-A command stays open until the event that ends its run is appended. After a crash, the next writer therefore executes it
-again. If the run had started, its log then shows it as still ``running``.
+A delivered run goes through this module twice. First, the writer of the default branch verifies the plan and hands it
+to ``delivery``. That package then calls :func:`execute_command` again, as the writer of the new branch.
+
+A command stays in the queue until the end of its run is recorded. After a crash, the next writer therefore executes the
+command again. If the run had already started, that writer finds the run still marked as ``running`` in the log.
 """
 
 from __future__ import annotations
@@ -118,7 +120,8 @@ async def execute_command(
     Raises:
         StoreError, LeaseLostError: This process cannot record anything more.
         ApplyLedgerError: One of the ``refusals.RETRY_LATER_ERRORS``. The command stays open.
-        HandoverRequested: With ``may_hand_over``, in place of a refusal that another host may not meet.
+        HandoverRequested: This host was denied access, but another host may succeed. Raised instead of refusing the
+            plan if ``may_hand_over`` is set.
         Exception: An unexpected error, after it was recorded.
     """
     await session.check_log()
@@ -170,7 +173,7 @@ async def _execute(session: WriterSession, command: RunCommand, signals: Signals
 
 @dataclass(frozen=True, slots=True)
 class _Preparation:
-    """What a run has at hand before its plan is checked.
+    """The inputs that a run collects before its plan is checked.
 
     Attributes:
         raw: The bytes of the plan's files, not verified yet.
@@ -184,14 +187,15 @@ class _Preparation:
 
 
 _Decision = PlanSuperseded | ApprovalRequested | Delivery
-"""The event that keeps a run from starting, or else how its plan is to reach the destination."""
+"""Either the event that prevents a run from starting, or the way in which its plan will reach the destination."""
 
 
 class _Run:
     """The execution of one valid command.
 
     ``delivered_from`` is set only on a delivered run's own branch, and is the id of the default branch's binding. The
-    default branch's writer has then decided on the plan, so this one only admits and applies it.
+    default branch's writer has already decided on approval and delivery, so this writer only admits and applies the
+    plan.
     """
 
     def __init__(
@@ -282,7 +286,7 @@ class _Run:
             # A request that outlives the lease could overlap with the next writer's (G2).
             raise ConfigurationError(
                 f"The client's timeout of {destination.request_timeout:g} s exceeds the writer's {timeout:g} s.",
-                next_action="configure the same timeout for both",
+                next_action="configure the same timeout for the client and the writer",
             )
         return replace(destination, reader=ControlledReader(destination.reader, self._control))
 
@@ -327,14 +331,14 @@ class _Run:
     # Deciding
 
     async def _decide(self, admission: Admission, plan: AdmittedPlan) -> _Decision:
-        """Return what becomes of an admitted plan."""
+        """Decide whether an admitted plan is superseded, waits for approval, is proposed or is applied directly."""
         decision = "direct" if self._is_delivered else await self._check_gates(admission, plan.artifact)
         if decision == "direct":
             await self._freshness.check_statements(plan.artifact, plan.schema, admission.destination.reader)
         return decision
 
     async def _check_gates(self, admission: Admission, artifact: PlanArtifact) -> _Decision:
-        """Apply the rules of approval and delivery, and close the proposals that give way to the plan."""
+        """Apply the rules of approval and delivery, and close the proposals that the plan replaces or contradicts."""
         gate_event = await check_approval(admission, artifact)
         if gate_event is not None:
             await self._control.raise_if_stopped()  # Otherwise an approval would undo the stop.
@@ -368,7 +372,7 @@ class _Run:
         return await self._apply(plan, prepared.base)
 
     async def _accept_plan(self, artifact: PlanArtifact, max_deletes: int) -> None:
-        """Store the plan for audits, pause the schedule if it is a revert, and record what it withdraws."""
+        """Store the plan for audits, and record the changes that it withdraws. For a revert, pause the schedule."""
         binding_id, commit = self._session.binding_id, self._commit
         await self._ledger.plans.store(binding_id, artifact, source=commit.source)
         if artifact.manifest.reverts is not None:  # The next scheduled pass would undo the revert.
@@ -467,7 +471,7 @@ class _Run:
     # Only ``_finish`` also closes a stop command. After the others, ``prepare_queue`` or the next resume does.
 
     async def _end_after(self, exception: Exception) -> RunOutcome:
-        """End a run whose admission or delivery has raised, so that its command does not block the inbox (G10).
+        """End a run whose admission or delivery raised an error, so that it does not block the inbox (G10).
 
         If the plan is not at fault, the command stays open instead.
         """
@@ -489,7 +493,7 @@ class _Run:
         return RunOutcome(self._run_id, self._history.run, tuple(findings))
 
     async def _end_at_gate(self, body: ApprovalRequested | PlanSuperseded) -> RunOutcome:
-        """Close the command without starting the run, so that it blocks nobody."""
+        """Close the command without starting the run, so that the command does not block the queue."""
         was_left_open = self._history.run.running
         if was_left_open:  # Ownership takes in a run's writes only when it ends.
             self._log.add_stop(WRITER, "the policy has changed")

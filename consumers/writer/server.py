@@ -1,4 +1,4 @@
-"""The writer's record of the server that it writes to (ADR 0047)."""
+"""Record which Infrahub server the writer is connected to, and prevent a second log for that server (ADR 0047)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from ledger.store.servers import ServerQueries
 
 
 class UnknownAddressError(ConfigurationError):
-    """A server that the ledger knows answers at an address that has no log."""
+    """The ledger already knows this Infrahub server under a different address, and has no log for the new address."""
 
 
 async def require_single_binding(
@@ -25,8 +25,8 @@ async def require_single_binding(
     for alias in aliases:
         if await ledger.bindings.get(alias) is None:
             continue
-        # A worker may have registered the new address of a server that was down. If the server is identified,
-        # ``require_single_log`` keeps that log without runs.
+        # A worker may have registered a server's new address while the server was down. If the server is identified,
+        # ``require_single_log`` prevents any runs in that second log.
         row = await ledger.bindings.get(binding)
         is_identified = row is not None and (await ledger.servers.read_history(row.id)).deployment_id is not None
         if not is_identified or await ledger.servers.is_url_in_use(alias.url):
@@ -61,7 +61,10 @@ async def record_server(session: WriterSession, deployment_id: str | None, base_
 
 
 async def record_restore(session: WriterSession, manifest: PlanManifest) -> None:
-    """Record a restore that an admitted plan is the first to report. From here on, it holds every source."""
+    """Record a server restore that an admitted plan is the first to report.
+
+    The restore then holds every source's changes.
+    """
     planned, binding = manifest.server, manifest.destination_binding
     if planned is None or planned.restore is None or binding != session.binding:
         return

@@ -1,4 +1,4 @@
-"""What a writer works with while it holds the lease of a binding."""
+"""Bundle the connections and state that a writer uses while it has the exclusive right to write to a destination."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ BranchClaimer = Callable[[str], AbstractAsyncContextManager["WriterSession"]]
 
 @dataclass(frozen=True, slots=True)
 class WriterSession:
-    """What a writer has while it holds the lease on ``binding``.
+    """The resources of a writer that holds the lease on ``binding``.
 
     ``claim_branch`` returns a session for any branch of the same server, or raises ``LeaseHeldError``. If this writer
-    already holds that lease, it returns the session that it has.
+    already holds that lease, the existing session is returned.
     """
 
     binding: DestinationBinding
@@ -45,7 +45,10 @@ class WriterSession:
         return self.keeper.lease.binding_id
 
     async def check_log(self) -> None:
-        """Raise ``LostEventsError`` if the log has lost events. Otherwise tie the next append to its present head."""
+        """Raise ``LostEventsError`` if the log has lost events.
+
+        Otherwise remember its head for the next append to check.
+        """
         seen = [self.keeper.head] if self.keeper.head else []
         self.keeper.head = await self.witness.check(self.ledger, self.binding, seen)
 
@@ -61,7 +64,8 @@ class WriterSession:
     async def open_branches(self) -> AsyncIterator[BranchClient]:
         """Connect to the server. Every request is checked against the lease.
 
-        These writes have no in-flight marker, so each asks the database, and can raise ``DestinationFrozenError``.
+        Writes through this client have no in-flight marker. Each write therefore checks the database for a freeze, and
+        can raise ``DestinationFrozenError``.
         """
         await self.keeper.renew_if_needed()
         async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
@@ -69,7 +73,7 @@ class WriterSession:
             yield destination.branches
 
     async def update_projections(self) -> None:
-        """Update the tables for readers who cannot. This happens between runs, so that it slows no write."""
+        """Update the projections for readers that may not do so. This runs between runs, so it slows no write."""
         try:
             await self.ledger.projections.catch_up(self.binding_id)
         except ApplyLedgerError as error:  # Everything is in the log, and the next admission tries again.

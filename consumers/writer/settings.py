@@ -1,4 +1,4 @@
-"""The settings of a writer, and the hooks through which the command line, metrics and fault tests follow it.
+"""Define a writer's settings, and the callbacks that the command line, metrics and fault tests use to observe it.
 
 Times are in seconds.
 """
@@ -33,7 +33,8 @@ class WriterTimeouts(BaseModel):
     """The ``[writer]`` section of the settings file.
 
     Attributes:
-        lease_ttl: How long a lease should last without renewal. None follows the timeout. See :attr:`lease_seconds`.
+        lease_ttl: How long a lease should last without renewal. If None, the duration is derived from the request
+            timeout. See :attr:`lease_seconds`.
         request_timeout: Timeout of one request to the destination.
         margin: Safety margin for clock steps and scheduling delays, added to the request timeout.
         settle_seconds: How long writes pause after a lost response, in case the server is still processing the request.
@@ -85,11 +86,11 @@ class WriterSettings(WriterTimeouts):
 
     Attributes:
         artifact_root: The folder with the run directories of commits that have no upload. The writer only reads it.
-        address: The URL that is contacted, if it may differ from the name of the log.
+        address: The URL to connect to, which may differ from the URL under which the log is recorded.
         separate: The server is a copy, and may have the deployment id of another destination.
         aliases: Other names of the destination that a plan may use.
         covers_branches: A worker also serves the other branches of the server with these settings.
-        inherits_policy: On a branch that has recorded no policy, start from that of the default branch.
+        inherits_policy: On a branch that has no recorded policy, start from the default branch's policy.
         precedence: The precedence of sources, as declared.
         max_deletes: The number of deletes that one plan may have without an approver. 0 forbids all deletes.
         require_approval: The plans that wait for an approver.

@@ -1,11 +1,13 @@
-"""The worker: a long-running process that serves several bindings.
+"""Run the worker, a long-running process that applies plans to several destinations.
 
-It claims a binding only while that has commands to execute or writes to check. Whichever worker is first takes the next
-one, so several workers share the load without coordinating.
+A worker holds a destination's lease (the exclusive right to write) only while there are commands to execute or
+uncertain writes to check. The first worker to acquire the lease executes the next command, so several workers share the
+load without coordinating.
 
-Suppose that a firewall cuts one of two workers off from Infrahub, and that this one is first. Its attempt fails, so it
-releases the lease, and the other applies the run. Every claim appends an event, so the first one now *probes* Infrahub
-with reads that need no lease, and claims again only when it gets an answer.
+Suppose that there are two workers, and a firewall blocks worker A from reaching Infrahub. Worker A acquires the lease
+first, fails, and releases the lease. Worker B then applies the plan. Acquiring a lease appends an event, so constant
+retries by worker A would fill the log. Instead, worker A *probes* Infrahub with reads, which need no lease. It acquires
+the lease again only after Infrahub answers.
 """
 
 from __future__ import annotations
@@ -62,13 +64,14 @@ _MAX_LOGGED_FINDINGS = 3
 _STARTING = "starting"
 
 _PERMANENT_ERRORS = (ConfigurationError, IntegrityError, LedgerPermissionError)
-"""Errors of a claim or of the ledger that only an operator can fix."""
+"""Errors that only an operator can fix. They come from claiming a lease or from the ledger."""
 
 
 class Worker:
     """Runs a writer for each of its bindings. A writer that fails does not affect the others.
 
-    A branch that one of the writers covers gets a writer of its own for as long as it has commands.
+    If a writer has ``covers_branches``, each other branch of its server gets a temporary writer while that branch has
+    commands.
     """
 
     def __init__(self, dsn: str, writers: Sequence[BindingWriter]) -> None:
@@ -88,7 +91,8 @@ class Worker:
         """Serve the bindings until ``stop`` is set. Operations in flight are finished, and their runs stay open.
 
         Raises:
-            ApplyLedgerError: Every writer has stopped after an error that a restart cannot fix. This is the first.
+            ApplyLedgerError: Every writer has stopped after an error that a restart cannot fix. The first writer's
+                error is raised.
         """
         listener = CommandListener(self._dsn)
         finished = asyncio.Event()
@@ -110,7 +114,7 @@ class Worker:
     async def _serve_branches(
         self, default: _Supervisor, ledger: Ledger, listener: CommandListener, stop: asyncio.Event
     ) -> None:
-        """Start a writer for each other branch of a server that has commands, unless a worker has an entry for it."""
+        """Start a writer for each of the server's other branches that has commands and that no worker declares."""
 
         async def serve(supervisor: _Supervisor) -> None:
             await supervisor.run_until(ledger, listener, stop)
@@ -131,7 +135,7 @@ class Worker:
                 await wait_unless_stopped(stop, default.writer.settings.poll_interval)
 
     async def _notice_removed_entries(self, default: _Supervisor, ledger: Ledger, stop: asyncio.Event) -> None:
-        """Let the branches whose entries this worker lacks inherit again, without waiting for their next runs.
+        """Let branches that were removed from the settings inherit the default branch's policy before their next runs.
 
         In a rolling restart, the worker with the old settings is still alive, so this waits until it is gone.
         """
@@ -189,15 +193,18 @@ async def _try_inheriting(default: BindingWriter, binding: DestinationBinding, w
 
 
 class _Supervisor:
-    """Starts one binding's writer whenever there is work for it. A temporary one ends when there is none.
+    """Starts one binding's writer whenever there is work. A temporary supervisor exits when no work is left.
 
     Attributes:
         problem: Why the binding is not served now, or "".
-        permanent_error: The error after which it is no longer served at all.
+        permanent_error: The error that has stopped the writer permanently, if any.
     """
 
     def __init__(self, writer: BindingWriter, *, base: DestinationBinding | None = None) -> None:
-        """Supervise a writer. It is temporary if it has no entry, and is covered by the default branch ``base``."""
+        """Supervise a writer.
+
+        For an undeclared branch, pass its default branch ``base`` to make the writer temporary.
+        """
         is_temporary = base is not None
         self.writer = writer
         self.problem = "" if is_temporary else _STARTING
@@ -244,9 +251,9 @@ class _Supervisor:
                 restart_delay = self.writer.settings.poll_interval
 
     async def _wait_for_work(self, ledger: Ledger, listener: CommandListener, stop: asyncio.Event) -> bool:
-        """Return True when the binding is free and there is something to do, or False when it is time to end."""
-        # A failure stands until the work is done. A live lease is no sign of recovery: it may be the one that the
-        # failed writer could not release, or that of another worker which fails in the same way.
+        """Return True when there is work and the lease is free, or False when the supervisor should exit."""
+        # Keep reporting a failure until the work is done. A live lease does not indicate recovery: the failed writer
+        # may have been unable to release it, or it may belong to another worker that fails in the same way.
         failure = "" if self.problem == _STARTING else self.problem
         while not stop.is_set():
             notified = asyncio.Event()  # Never set. It stands in if the ledger fails before the subscription.
@@ -297,14 +304,15 @@ class _Supervisor:
         if isinstance(error, RETRY_LATER_ERRORS):
             self._report(error)
             return False
-        # Any other error, such as a deleted branch, is for the run to meet and record.
+        # Any other error, such as a deleted branch, will occur again in the run and be recorded there.
         self._must_probe = False
         return not stop.is_set()
 
     async def _work(self, session: WriterSession, stop: asyncio.Event) -> float:
         """Execute commands until the inbox is empty, and then make the checks that are due.
 
-        Return 0 or, after giving up on a command, the seconds for which to leave the lease to other workers.
+        Return the number of seconds to leave the lease to other workers. This is 0 unless the writer gave up on a
+        command.
         """
         settings = self.writer.settings
         claimed_at = read_clock()
@@ -338,7 +346,7 @@ class _Supervisor:
                 delay = min(read_clock() - started_at, _MAX_RETRY_DELAY)
                 is_turn_over = read_clock() - claimed_at >= self._turn_seconds
                 if is_turn_over:
-                    # No probe shows a fault such as a lack of memory. Longer turns keep the claims few nonetheless.
+                    # A probe cannot detect a fault such as a lack of memory. Longer turns limit the number of claims.
                     self._turn_seconds = max(2 * self._turn_seconds, settings.lease_seconds)
                 if is_turn_over or not await self._probe(stop):
                     self._must_probe = True
@@ -355,7 +363,7 @@ class _Supervisor:
         except ApplyLedgerError as error:
             self._report(error)
             self._must_probe = True
-            # Every claim appends an event, so the tries become rarer. A command does not wait for the next one.
+            # Every claim appends an event, so back off between tries. A new command does not wait for this delay.
             self._next_check_at = read_clock() + self._check_delay
             self._check_delay = min(2 * self._check_delay, _MAX_RESTART_DELAY)
         else:
@@ -428,7 +436,7 @@ async def _count_overwritten_edits(session: WriterSession, outcome: RunOutcome) 
 
 
 def _describe_error(run: Run) -> dict[str, str]:
-    """Return the codes of what has ended a run. The message of a failure is left out, because it can quote values."""
+    """Return the codes of the error that ended a run. The message is omitted, because it can quote values."""
     if run.findings:
         return {"error": run.findings[0].code}
     if run.failure is not None and run.state in (RunState.FAILED, RunState.INTERRUPTED):
@@ -437,7 +445,10 @@ def _describe_error(run: Run) -> dict[str, str]:
 
 
 def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
-    """Return the words for an ending that is logged at any level. The writer's fold has no counts for ``Run.title``."""
+    """Describe a run's ending if it should be logged regardless of the log level, and otherwise return None.
+
+    ``Run.title`` cannot be used, because it needs counts that the writer's history does not have.
+    """
     if run.state is RunState.APPLIED and not run.is_empty:
         applied = f"applied {format_count(run.applied, 'operation')}"
         if overwritten_edits:

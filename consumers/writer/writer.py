@@ -1,4 +1,9 @@
-"""The writer of one binding: claim the lease, take over from a dead writer, execute commands and release."""
+"""Run the writer of one destination.
+
+The writer acquires the lease, which is the exclusive right to write to the destination. If the previous writer died,
+the new writer records any operation that was left in flight. It then executes the queued commands and releases the
+lease.
+"""
 
 from __future__ import annotations
 
@@ -144,7 +149,7 @@ class BindingWriter:
         interrupted: asyncio.Event | None = None,
         shutdown: asyncio.Event | None = None,
     ) -> RunOutcome:
-        """Claim the binding and execute its commands in order, until the given run has ended or meets a freeze.
+        """Claim the binding and execute its commands in order, until the given run ends or a freeze blocks it.
 
         Args:
             run_id: The run to wait for. It must have been committed or resumed.
@@ -175,7 +180,7 @@ class BindingWriter:
 
 @asynccontextmanager
 async def _watch_for_loss(session: WriterSession) -> AsyncIterator[None]:
-    """Report a loss of events during a session, and leave the session's last head with the witness."""
+    """Report a loss of events during a session. On exit, save the last known head so that later losses are detected."""
     try:
         yield
     except LedgerUnavailableError:
@@ -189,7 +194,7 @@ async def _watch_for_loss(session: WriterSession) -> AsyncIterator[None]:
 
 
 async def publish_policy(session: WriterSession) -> None:
-    """Record the settings of a worker that starts as the destination's policy.
+    """Record a starting worker's settings as the destination's policy.
 
     Raises:
         ApplyLedgerError: The schema cannot be read, or the settings do not match it.
@@ -212,7 +217,7 @@ async def _read_outcome(session: WriterSession, run_id: str) -> RunOutcome:
 
 
 async def require_files(ledger: Ledger, binding_id: int, command: RunCommand, root: Path) -> None:
-    """Raise if an earlier run in the queue has no files here. Executing it on this host would wrongly refuse it."""
+    """Raise if this host lacks the files of an earlier queued run, because the run would be wrongly refused here."""
     if command.kind == "narrow" or await ledger.approvals.is_remainder(binding_id, command.run_id):
         return
     try:
@@ -225,7 +230,8 @@ async def require_files(ledger: Ledger, binding_id: int, command: RunCommand, ro
     if not (root / commit.artifact).is_dir():
         raise UnavailableError(
             f"Run {commit.run_id} of source {commit.source} is ahead in the queue, but its files are not in {root}.",
-            next_action="run `apply` or `work` on the host and in the folder where it was planned, then try again",
+            next_action="run `apply` or `work` on the host and in the folder where that run was planned, "
+            "then try again",
         )
 
 

@@ -1,6 +1,6 @@
-"""What each kind of attribute holds, and how Infrahub 1.11.9 treats its values.
+"""Describe each kind of attribute, such as ``Text`` or ``IPHost``, and how Infrahub 1.11.9 treats its values.
 
-To support another kind, add a row to ``ATTRIBUTE_KINDS`` at the end of this module. Other code asks
+To support another kind, add a row to ``ATTRIBUTE_KINDS`` at the end of this module. Other code reads
 ``Attribute.traits`` instead of comparing the names of kinds.
 """
 
@@ -76,7 +76,7 @@ class AttributeTraits:
 
     @property
     def can_hold_name(self) -> bool:
-        """Whether a made-up name suits the kind: it is free text that can be part of a key."""
+        """Whether the kind can hold a synthetic name, which requires free text that can be part of a key."""
         return self.is_free_text and self.is_indexed
 
     @property
@@ -86,7 +86,7 @@ class AttributeTraits:
 
     @property
     def is_structured(self) -> bool:
-        """Whether a value can be a list or a mapping, by which objects cannot be looked up."""
+        """Whether a value can be a list or a mapping. Objects cannot be looked up by such values."""
         return self.type in (ValueType.LIST, ValueType.JSON, ValueType.ANY)
 
     @property
@@ -222,4 +222,4 @@ ATTRIBUTE_KINDS: Mapping[str, AttributeTraits] = {
 }
 
 UNKNOWN_KIND = AttributeTraits(ValueType.OPAQUE)
-"""The traits of a kind without a row, such as one that a later Infrahub adds."""
+"""The traits of a kind that is not in ``ATTRIBUTE_KINDS``, such as a kind from a later version of Infrahub."""

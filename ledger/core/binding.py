@@ -1,7 +1,8 @@
-"""Bindings: an Infrahub server and a branch. Each binding has a single writer (G2).
+"""Identify a destination by its Infrahub URL and branch. This pair is called a *binding*.
 
-A normalised binding holds no credentials: user info and fragment are dropped, and the query is replaced by its
-fingerprint.
+Each binding has a single writer (G2). Bindings are normalised before they are compared or stored, which also removes
+any credentials from the URL. The user name, password and fragment are dropped, and the query string is replaced by its
+hash.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Interruptible sleep, and shielding of work from cancellation."""
+"""Provide asyncio helpers for a sleep that can be interrupted, and for work that must finish despite cancellation."""
 
 from __future__ import annotations
 

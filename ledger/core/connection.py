@@ -1,7 +1,8 @@
-"""How an HTTP server is reached, and why it could not be: proxy, certificate authority and client certificate.
+"""Configure the proxy and TLS certificates for an HTTP connection, and explain why a connection failed.
 
-:class:`ConnectionSettings` is what a user writes for a destination or a source. A :class:`Route` is what applies to one
-server once the environment has filled the gaps. It remembers where each value came from, so that an error can name it::
+:class:`ConnectionSettings` holds the settings that a user writes for a destination or a source. A :class:`Route`
+combines those settings with environment variables to give the effective settings for one server. The route remembers
+where each value came from, so that an error can name the setting to correct::
 
     route = Route.from_environment(url, os.environ)  # HTTPS_PROXY, NO_PROXY, ...
     route = route.with_settings(settings, "the source's {}")  # The file wins.
@@ -12,7 +13,8 @@ server once the environment has filled the gaps. It remembers where each value c
         # reason: cannot connect to the proxy http://proxy.example:3128 (connection refused)
         # advice: check HTTPS_PROXY and that the proxy is up, or list the host in NO_PROXY
 
-httpx never reads the environment itself, because it fails on values that other programs accept.
+httpx is never allowed to read the environment variables itself, because it fails on some values that other programs
+accept.
 """
 
 from __future__ import annotations
@@ -55,7 +57,7 @@ _HANDSHAKE_ALERT = "SSLV3_ALERT_HANDSHAKE_FAILURE"  # In TLS 1.2, also for a mis
 _NOT_TLS_ERRORS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
 
 _CLIENT_CERTIFICATE_STATUSES = (400, 495, 496)
-"""What nginx and other front ends answer if they complete the handshake, but do not accept the client."""
+"""The statuses that nginx and other front ends return if they complete the handshake but reject the client."""
 
 _Error = TypeVar("_Error", bound=BaseException)
 
@@ -100,7 +102,7 @@ class Route:
 
     @classmethod
     def from_environment(cls, url: str, environ: Mapping[str, str]) -> Route:
-        """Return the route to ``url`` by the variables that most programs read."""
+        """Return the route to ``url`` according to the standard proxy and certificate variables."""
         target = httpx.URL(url)
         scheme_variable = f"{target.scheme.upper()}_PROXY"
         route = cls(setting_names={"proxy": scheme_variable, "ca_file": "SSL_CERT_FILE"})
@@ -119,7 +121,7 @@ class Route:
         return replace(route, honours_no_proxy=True)
 
     def with_infrahub_variables(self, url: str, environ: Mapping[str, str]) -> Route:
-        """Apply the variables of infrahub-sdk. As there, ``NO_PROXY`` does not override its proxies.
+        """Apply the variables of infrahub-sdk. As in the SDK, ``NO_PROXY`` does not override these proxies.
 
         Raises:
             ConfigurationError: ``INFRAHUB_TLS_INSECURE`` is not a boolean.
@@ -135,7 +137,7 @@ class Route:
         return route
 
     def with_settings(self, settings: ConnectionSettings, place: str) -> Route:
-        """Apply the settings of a file. ``place`` names one of them in errors, as in ``"the source's {}"``."""
+        """Apply a file's settings. ``place`` is the template for naming a setting in errors: ``"the source's {}"``."""
         setting_names = {name: place.format(name) for name in ("url", *ConnectionSettings.model_fields)}
         route = replace(self, setting_names=setting_names)
         if settings.ca_file is not None:  # Whoever names an authority wants it checked, whatever a variable says.
@@ -226,7 +228,7 @@ class Route:
         return context
 
     def _create_proxy_tls_context(self) -> ssl.SSLContext:
-        """Trust the system's authorities too, because the server's need not have signed the proxy's certificate."""
+        """Trust the system's authorities too, because a different authority may have signed the proxy's certificate."""
         context = self._create_system_tls_context()
         if self.settings.ca_file is not None:
             self._load_authorities(context, self.settings.ca_file, "ca_file")
@@ -274,8 +276,8 @@ class Route:
         if isinstance(error, httpx.ProxyError):
             return Diagnosis(
                 f"{self._describe_first_hop()} did not open a tunnel to the server ({error})",
-                f"check the user and password in {self._name('proxy')}, and that the proxy may and can reach the server"
-                + self._suggest_no_proxy(),
+                f"check the user and password in {self._name('proxy')}, "
+                "and that the proxy is allowed and able to reach the server" + self._suggest_no_proxy(),
             )
         if isinstance(error, httpx.ConnectError | httpx.ConnectTimeout):
             return self._diagnose_connect(error)
@@ -302,7 +304,7 @@ class Route:
         if status == httpx.codes.PROXY_AUTHENTICATION_REQUIRED:
             advice = f"set a valid user and password in {self._name('proxy')}"
             return Diagnosis(f"{proxy} asks for credentials", advice, is_transient=False)
-        advice = f"check {self._name('proxy')}, and that the proxy may and can reach {self._name('url')}"
+        advice = f"check {self._name('proxy')}, and that the proxy is allowed and able to reach {self._name('url')}"
         return Diagnosis(
             f"the answer may come from {proxy} instead of the server",
             advice + self._suggest_no_proxy(),

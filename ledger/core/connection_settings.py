@@ -1,4 +1,7 @@
-"""The proxy and TLS settings of a server. Every command reads them, so this module imports no HTTP client."""
+"""Define the proxy and TLS settings for connecting to a server.
+
+Every command loads these settings, so this module avoids the cost of importing an HTTP client.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class ConnectionSettings(BaseModel):
     @classmethod
     def _require_certificate(cls, key_file: Path | None, info: ValidationInfo) -> Path | None:
         if key_file is not None and info.data.get("cert_file") is None:
-            raise ValueError("it requires cert_file")
+            raise ValueError("key_file requires cert_file")
         return key_file
 
     def resolve_paths(self, folder: Path) -> Self:

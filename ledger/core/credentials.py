@@ -1,4 +1,4 @@
-"""Reading secrets and certificates from files."""
+"""Read secrets and certificates from files."""
 
 from __future__ import annotations
 

@@ -1,12 +1,13 @@
-"""Where two long texts differ.
+"""Find the places where two long texts differ.
 
-A value that is cut after its first characters hides every later change. So a long value is shown by its *excerpts*:
-each change, with some equal text on both sides. If a list of a hundred rules is followed by a new address, they are::
+Truncating a long value for display would hide any change near its end. A long value is therefore shown as *excerpts*.
+Each excerpt contains one change, with some unchanged text on both sides. For example, suppose that a value has a
+hundred rules followed by a syslog address, and only the address changes. The old and new excerpts are::
 
     …{"permit": "192.0.2.99"}], "syslog": "198.51.100.14"}
     …{"permit": "192.0.2.99"}], "syslog": "198.51.100.66"}
 
-Nothing here escapes or masks.
+This module does not escape control characters or mask secrets.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ class Hunk(NamedTuple):
 
 
 def list_hunks(old: Sequence[str], new: Sequence[str], *, gap: int = 0) -> list[Hunk]:
-    """Return where two sequences differ, in order. Changes with at most ``gap`` equal items between them are one."""
+    """Return where two sequences differ, in order. Changes with at most ``gap`` equal items between them are merged."""
     hunks: list[Hunk] = []
     for hunk in _iter_hunks(old, new):
         if hunks and hunk.old_start - hunks[-1].old_end <= gap:

@@ -1,8 +1,8 @@
-"""The errors that apply-ledger raises on purpose.
+"""Define the base classes of the errors that apply-ledger raises on purpose.
 
-Every error has a one-sentence ``message`` and a ``next_action``. The refusal of a plan also says what was checked,
-what was expected and what was found (G11). None of these may contain a secret (G12): name a credential or a Password
-field, never its value.
+Every error has a one-sentence ``message`` and a ``next_action``. The refusal of a plan also says what was checked, what
+was expected and what was found (G11). None of these texts may contain a secret (G12). An error may name a credential or
+a Password field, but must never include the value.
 
 Add a subclass only if a caller catches it, or if a specification names it.
 """
@@ -42,7 +42,8 @@ class Remedy(StrEnum):
 class Finding(BaseModel):
     """One problem, as it is displayed and as ``plan.refused`` stores it. ``code`` is the name of its error class."""
 
-    # Only ``message``, ``expected`` and ``found`` may quote a value that is no identifier. The log has the others.
+    # Only ``message``, ``expected`` and ``found`` may quote values other than identifiers, because the remaining fields
+    # are stored in the log itself.
 
     model_config = ConfigDict(frozen=True, extra="forbid", strict=True)
 

@@ -28,11 +28,11 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.ERROR: "configuration, database or file error, or an unknown run, object or token;"
     " implies nothing about the destination",
     ExitCode.CHANGES_PRESENT: "changes are present (only with --detailed-exitcode)",
-    ExitCode.REFUSED: "refused before any write of this attempt",
+    ExitCode.REFUSED: "the run or command was refused before this attempt wrote anything",
     ExitCode.STOPPED_UNWRITTEN: "stopped; the failing operation is proven to have written nothing",
-    ExitCode.STOPPED_MAYBE_WRITTEN: "stopped; the failing operation may have written. Also a sync in which a failed"
-    " write remains a problem",
-    ExitCode.STALE: "stale or not equivalent to what was reviewed",
+    ExitCode.STOPPED_MAYBE_WRITTEN: "stopped; the failing operation may have written to Infrahub. A sync also exits"
+    " with this code if a failed write is still unresolved",
+    ExitCode.STALE: "the plan is out of date, or differs from the plan that was reviewed",
     ExitCode.APPROVAL_MISSING: "the plan is waiting for approval",
     ExitCode.BUSY: "temporary failure: another process holds the lease, the destination is frozen, a service is"
     " unreachable, or a timeout expired; try again",

@@ -24,7 +24,7 @@ class Certificate:
     """Paths of a TLS certificate and its private key.
 
     Raises:
-        ConfigurationError: A file cannot be read, or the key is not that of the certificate.
+        ConfigurationError: A file cannot be read, or the key does not match the certificate.
     """
 
     certificate: Path
@@ -65,7 +65,7 @@ def open_listener(host: str, port: int) -> socket.socket:
 
 
 def listen(host: str, port: int, *, local: bool) -> socket.socket:
-    """Open a listening socket for a server that, if it is ``local``, has no authentication.
+    """Open a listening socket. A ``local`` server has no authentication, so it must use a loopback address.
 
     Raises:
         ConfigurationError: The address is unavailable, or local mode is requested on a non-loopback address.

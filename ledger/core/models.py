@@ -1,4 +1,4 @@
-"""The base class and the common field types of the models that commands print and the HTTP API returns."""
+"""Define the base class and common field types for the data that commands print and the HTTP API returns."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ T = TypeVar("T")
 MAX_PAGE_SIZE = 500
 
 Sha256 = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$", examples=["c0ffee" * 10 + "c0ff"])]
-Position = Annotated[int, Field(ge=0, description="A position in the log of one binding.", examples=[42])]
+Position = Annotated[int, Field(ge=0, description="A position in one destination's event log.", examples=[42])]
 
 
 class View(BaseModel):
@@ -26,4 +26,6 @@ class Page(View, Generic[T]):
     """One page of a list."""
 
     items: list[T]
-    next: str | None = Field(description="Pass it as `cursor` with the same filters; null at the end.")
+    next: str | None = Field(
+        description="To get the next page, pass this value as `cursor` with the same filters. Null on the last page."
+    )

@@ -1,10 +1,11 @@
-"""Who acted, and how the ledger knows (ADR 0052).
+"""Record who performed an action (the *principal*), and how that identity was verified (ADR 0052).
 
 Commands and events record a principal as fields of their body::
 
     {"actor": "ada", "proof": "token", "via": "5f0c9d1e2b3a4c6d", "reason": "CHG-1007"}
 
-People see it as ``ada (token)``. That text as an ``--actor`` is shown as ``"ada (token)" (unverified)``.
+This principal is displayed as ``ada (token)``. Nobody can imitate the label by passing the same text to ``--actor``,
+because that name would be displayed as ``"ada (token)" (unverified)``.
 """
 
 from __future__ import annotations
@@ -37,7 +38,9 @@ class Principal(BaseModel):
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     name: str
-    proof: Proof = Field(default="claim", description="How the name is known. Anyone can make a `claim`.")
+    proof: Proof = Field(
+        default="claim", description="How the name was verified. `claim` means that the name is unverified."
+    )
     via: str | None = Field(
         default=None, description="The ID of the token, the database login, or the location of the Kafka message."
     )

@@ -1,7 +1,7 @@
-"""The destination's schema, as used by the planner, validation and the writer.
+"""Represent Infrahub's schema for the planner, plan validation and the writer.
 
-It is parsed from Infrahub's ``/api/schema`` document without a client library, so that a plan can also be checked
-against a stored copy.
+The schema is parsed from Infrahub's ``/api/schema`` response without a client library, so that a plan can also be
+checked against a saved copy of the schema.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ TEMPLATE_FIELD = "object_template"
 PROFILE_PREFIX = "Profile"
 PROFILES_FIELD = "profiles"
 POOL_SUFFIX = "_from_resource_pool"
-"""Follows a field's name in the relationship by which a template takes that field's value from a pool."""
+"""The suffix of the relationship through which a template takes a field's value from a resource pool."""
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 """A GraphQL name. Kinds and fields are interpolated into queries, so no other name is safe."""
@@ -82,7 +82,7 @@ class Attribute:
 
     @property
     def traits(self) -> AttributeTraits:
-        """What follows from the attribute's kind."""
+        """The properties that all attributes of this kind share."""
         return ATTRIBUTE_KINDS.get(self.kind, UNKNOWN_KIND)
 
     @property
@@ -208,7 +208,7 @@ class DestinationSchema:
         return kind.startswith(TEMPLATE_PREFIX) and kind.removeprefix(TEMPLATE_PREFIX) in self.kinds
 
     def list_parent_links(self, kind: str) -> list[str]:
-        """Return the sorted names of the relationships that lead to one object of which a kind is a component."""
+        """Return the sorted names of the relationships that link a component of this kind to its parent object."""
         names = []
         for link in self.kinds[kind].relationships.values():
             if link.kind == "Parent" or self._is_end_of_component_link(link):

@@ -1,8 +1,9 @@
-"""The one list of names that suggest a secret (ADR 0094).
+"""Recognise the field and column names that suggest a secret (ADR 0094).
 
-``init`` maps no column with such a name, ``plan`` warns about one, and the value of such a field is masked.
+``init`` does not map a column with such a name, and ``plan`` warns about such names. The values of these fields are
+masked.
 
-Two names decide only together with a value. A ``community`` is a password in SNMP but not in BGP, and ``enable`` is a
+For two names, the value must be inspected too. A ``community`` is a password in SNMP but not in BGP. ``enable`` is a
 password in Oxidized but a flag elsewhere.
 """
 
@@ -46,19 +47,22 @@ _FLAGS = frozenset({"", "true", "false", "yes", "no", "y", "n", "on", "off", "0"
 
 @lru_cache(maxsize=4096)
 def is_secret_name(name: str) -> bool:
-    """Return whether a name is that of a password, a token or a key, whatever the value."""
+    """Return whether a name suggests a password, a token or a key, regardless of the value."""
     return _matches(_SECRET, name) or _matches(_ANY_KEY, name)
 
 
 @lru_cache(maxsize=4096)
 def is_plain_key(name: str) -> bool:
-    """Return whether only a final "key" makes a name suspect. As an identifier, such a key is just a name."""
+    """Return whether a name looks secret only because it ends in "key".
+
+    As an identifier, such a field is not secret.
+    """
     return is_secret_name(name) and not _matches(_SECRET, name)
 
 
 @lru_cache(maxsize=4096)
 def is_community(name: str) -> bool:
-    """Return whether a name is that of a community, and does not say that it is one of BGP."""
+    """Return whether a name refers to a community without indicating BGP."""
     return _matches(_COMMUNITY, name) and not _matches(_BGP_WORD, name)
 
 

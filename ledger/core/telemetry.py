@@ -1,8 +1,8 @@
-"""Logs, and OpenTelemetry spans for commits, runs, operations and requests.
+"""Configure logging, and create OpenTelemetry spans for commits, runs, operations and requests.
 
-Tracing is off, and OpenTelemetry is not imported, outside :func:`export_spans`. Attributes hold only ids, kinds and
-numbers, so they cannot leak a secret (G12). The trace context travels as a W3C ``traceparent``, in the commit and in
-each request to the destination.
+Tracing is active only inside an :func:`export_spans` block. Without that block, OpenTelemetry is not even imported.
+Span attributes hold only ids, kinds and numbers, so they cannot leak a secret (G12). The trace context is passed on as
+a W3C ``traceparent`` value, both in a plan's commit and in each request to Infrahub.
 """
 
 from __future__ import annotations

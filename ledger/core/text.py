@@ -1,7 +1,10 @@
-"""Displayed text: escaping, truncation, redaction of URLs, spelling suggestions, and counts and durations.
+"""Prepare text for display.
+
+This module escapes and truncates text, redacts URLs, suggests spellings, and formats counts and durations.
 
 Text from a source, a file or a destination is never printed raw. Control characters, bidirectional overrides,
-zero-width characters and unusual spaces are escaped, so that a value cannot pass for another or overwrite the output.
+zero-width characters and unusual spaces are escaped, so that a value cannot imitate a different value or overwrite the
+output.
 """
 
 from __future__ import annotations
@@ -37,7 +40,7 @@ def escape_text(text: str) -> str:
 
 
 def normalise_appearance(text: str) -> str:
-    """Return a text that is equal for texts that look alike: the visible characters in NFKC, with single spaces."""
+    """Normalise text so that texts that look alike compare equal: visible characters in NFKC, with single spaces."""
     if not (text.isascii() and text.isprintable()):
         text = "".join(char for char in text if char.isspace() or not _is_invisible(char))
         text = unicodedata.normalize("NFKC", text)

@@ -1,8 +1,11 @@
-"""Event kinds and the models of their bodies.
+"""Define every kind of event, and the model of each event's body.
 
-Bodies are canonical JSON and are hashed as stored. They never depend on the time of the append, so a retry
-produces the same bytes. A new key must be optional, and left out while it is empty. For any other change to a body,
-add a new version here and read both in :mod:`ledger.projections.page`.
+A body is stored as canonical JSON, and exactly those bytes are hashed. A body never depends on the time at which it is
+appended, so a retry produces the same bytes.
+
+A new key in a body must be optional, and must be omitted while its value is empty. For any other change, add a new
+version of the body here, and make :mod:`ledger.projections.page` read both versions.
+
 To add a kind, follow "Add an event kind" in ``docs/development/architecture.md``.
 """
 
@@ -30,7 +33,7 @@ MAX_BODY_BYTES = 256 * 1024
 MAX_DETAIL_BYTES = 64 * 1024 * 1024
 """The size limit of a row in ``ledger.detail``."""
 MAX_EVENTS_PER_APPEND = 500
-"""The size of a batch, which limits how long one append holds the lock of its binding."""
+"""The maximum number of events in one append. This limits how long an append locks its binding."""
 
 
 class Body(BaseModel):
@@ -44,13 +47,16 @@ class Body(BaseModel):
 
 
 class Detailed(Body):
-    """A body whose texts may quote values. Since 0.7.0 they are in ``ledger.detail``, under the SHA-256 ``detail``."""
+    """A body whose messages may quote data values.
+
+    Since 0.7.0, the messages are stored in the table ``ledger.detail``, and the field ``detail`` holds their SHA-256.
+    """
 
     detail: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$", exclude_if=lambda value: value is None)
 
 
 class Truncation(BaseModel):
-    """The full length of a truncated list and its SHA-256 in ``ledger.detail``."""
+    """The original length of a truncated list, and the SHA-256 under which ``ledger.detail`` stores the longer list."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -68,7 +74,7 @@ class Freshness(BaseModel):
 
 
 class WriterOpened(Body):
-    """A process claimed the binding."""
+    """A process acquired the lease, which is the exclusive right to write to the destination."""
 
     epoch: int
     process_id: str
@@ -96,7 +102,8 @@ class RunStarted(Body, ProofFields):
     """A run passed admission.
 
     Attributes:
-        base_position: On a branch, the position in the default branch's log whose ownership the run builds on.
+        base_position: For a run on a branch, the position in the default branch's log from which the run inherits
+            ownership.
         actor, reason: Set if a resume command started a previously refused run.
     """
 
@@ -121,12 +128,12 @@ class RunResumed(Body, ProofFields):
 
 
 class CheckedWrite(Body):
-    """Where the freshness check has found something else than the plan states, although the plan is fresh.
+    """The old values and names in a plan that Infrahub did not confirm, although the plan was not stale.
 
     Attributes:
-        unchecked_fields: The fields whose old value in the plan is not the one that it read, by node id.
-        found_names: The key of each object that has another name at the destination, by node id.
-        is_unchecked: There was more to list than an event can hold, so no old value counts as checked.
+        unchecked_fields: The fields whose old value in the plan could not be confirmed in Infrahub, by node id.
+        found_names: The actual key of each object whose name in Infrahub differs from the plan, by node id.
+        is_unchecked: The mismatches did not fit into an event, so no old value counts as checked.
     """
 
     unchecked_fields: dict[str, list[str]] = Field(default_factory=dict, exclude_if=lambda value: not value)
@@ -134,12 +141,12 @@ class CheckedWrite(Body):
     is_unchecked: bool = Field(default=False, exclude_if=lambda value: not value)
 
     def confirms(self, node_id: str, field: str) -> bool:
-        """Return whether the check, if there was one, has read the old value that the plan gives for a field."""
+        """Return whether the plan's old value for a field was confirmed, assuming that a check took place."""
         return not self.is_unchecked and field not in self.unchecked_fields.get(node_id, ())
 
 
 class LinkedWrite(Body):
-    """The nodes that a write links to. Plans have only their names (ADR 0054).
+    """The ids of the nodes that a write links to. A plan contains only the names of these nodes (ADR 0054).
 
     Attributes:
         peer_ids: The node id of each peer in the plan's order, by field. A relationship is left out if it is empty, not
@@ -150,12 +157,14 @@ class LinkedWrite(Body):
 
 
 class OperationApplied(CheckedWrite, LinkedWrite):
-    """The destination confirmed the write. ``sent_ms`` is relative to the run's latest start or resumption.
+    """The destination confirmed the write.
 
-    ``removed`` is the number of objects that a delete removed, its cascade included. ``omitted_fields`` are the
-    relationships that are null in the payload and were therefore not sent. Only the schema tells them from attributes.
-    ``unchanged_fields`` are those that the plan changes, but that had the written value before the run began.
-    ``adopted`` is True if a create wrote to an object that somebody else has made since planning.
+    - ``sent_ms`` is the time of the request, relative to the run's latest start or resumption.
+    - ``removed`` is the number of objects that a delete removed, including its cascade.
+    - ``omitted_fields`` lists the relationships that were not sent because they are null in the payload. Without the
+      schema, a reader could not distinguish them from attributes.
+    - ``unchanged_fields`` lists the fields that the plan changes, but that already had the new value before the run.
+    - ``adopted`` is True if a create wrote to an object that somebody else has created since planning.
     """
 
     node_id: str
@@ -185,16 +194,19 @@ class OperationFailed(CheckedWrite, Detailed):
 
 
 MAY_HAVE_WRITTEN = "The destination may have written part or all of this operation."
-"""Ends the recorded message of an unknown outcome whose request was sent."""
+"""The last sentence in the message of an unknown outcome, if the request was sent."""
 
 
 def strip_doubt(message: str) -> str:
-    """Return a recorded message without ``MAY_HAVE_WRITTEN``, which a check makes untrue. Views show the outcome."""
+    """Remove ``MAY_HAVE_WRITTEN`` from a recorded message.
+
+    A later check can make that sentence untrue, so views show the outcome separately.
+    """
     return message.replace(f" {MAY_HAVE_WRITTEN}", "")
 
 
 class OperationUnknown(CheckedWrite, LinkedWrite, Detailed):
-    """The operation may have written.
+    """The outcome of the operation is unknown, so the operation may have changed the destination.
 
     ``sent`` is False if the request is known not to have been sent. ``rejected`` is True if the destination answered
     with an error, which does not prove that it wrote nothing (G5).
@@ -212,19 +224,20 @@ class OperationUnknown(CheckedWrite, LinkedWrite, Detailed):
 
 
 Effect = Literal["seen", "not_seen", "unclear"]
-"""What a check has found: the planned result, the earlier state, or neither."""
+"""The result of checking an uncertain write: the object has the planned state, its earlier state, or neither."""
 
 EFFECT_LABELS: Mapping[Effect, str] = {"seen": "effect seen", "not_seen": "no effect seen", "unclear": "effect unclear"}
 
 
 class WriteObserved(LinkedWrite):
-    """The writer has checked an attempt whose outcome is unknown. This is an observation, and no proof (G5, G6).
+    """The writer read an object after a write with an unknown outcome. The result is evidence, not proof (G5, G6).
 
     Attributes:
-        outcome_position: The position of that outcome.
+        outcome_position: The position of the unknown outcome in the log.
         reason: A clause that says what was found.
         node_id: The node, if the effect is seen.
-        adopted: The object of a create is there, but neither its id nor its creator and time show that the run made it.
+        adopted: The object of a create exists, but its id, creator and creation time do not show that this run created
+            it.
         omitted_fields: As in :class:`OperationApplied`.
         peer_ids: The peers that the node has, if the effect is seen.
     """
@@ -239,13 +252,13 @@ class WriteObserved(LinkedWrite):
     @model_validator(mode="after")
     def _require_node_if_seen(self) -> Self:
         if (self.effect == "seen") != bool(self.node_id):
-            raise ValueError("a seen effect has a node id, and no other has")
+            raise ValueError("node_id must be set if the effect is seen, and only then")
         if self.peer_ids and self.effect != "seen":
-            raise ValueError("only a seen effect has peers")
+            raise ValueError("peer_ids may be set only if the effect is seen")
         return self
 
     def describe(self) -> str:
-        """Return the answer as a sentence."""
+        """Describe the result of the check in one sentence."""
         return f"Checked afterwards: {EFFECT_LABELS[self.effect]} ({self.reason})."
 
 
@@ -269,7 +282,9 @@ class RunEnded(Body):
 
 
 class Checkpoint(Body):
-    """A signed head of a binding's log: the body of ``checkpoint.published``, and the content of a checkpoint file.
+    """A signed statement of a log's latest event.
+
+    This model is both the body of ``checkpoint.published`` and the content of a checkpoint file.
 
     ``signatures`` maps each public key (``NAME:HEX``) to its Ed25519 signature of the other fields' canonical JSON.
     """
@@ -289,9 +304,10 @@ class Checkpoint(Body):
 
 
 class Precedence(BaseModel):
-    """Lists of source names, highest first.
+    """The ranking of sources, as lists of source names with the highest precedence first.
 
-    The most specific list decides. Sources that it does not name rank last, and the next list decides between them.
+    The most specific list decides. Sources that are missing from that list rank last, and the next most specific list
+    decides their order.
 
     Attributes:
         sources: The order for all fields.
@@ -351,14 +367,14 @@ DeleteRule = Annotated[
     Annotated[bool, Tag("value")] | Annotated[DeleteExemption, Tag("rules")],
     Discriminator(lambda value: "rules" if isinstance(value, dict | DeleteExemption) else "value"),
 ]
-"""The ``deletes`` rule. Like ``True``, an exemption turns the rule on."""
+"""The ``deletes`` rule. Both ``True`` and a table of exempt kinds turn the rule on."""
 
 
 class ApprovalRules(BaseModel):
-    """The plans that need an approval. One matching rule is enough.
+    """The rules that decide which plans need approval. One matching rule is enough.
 
     Attributes:
-        deletes: Plans that execute a delete, unless all that it removes is of an exempt kind.
+        deletes: Plans that execute a delete, unless every removed object is of an exempt kind.
         forced_conflicts: Plans that take a field from its owner with ``--force-conflicts``, or after ``resolve``.
         more_than: Plans that change more objects than this, cascades included.
         kinds: Plans that change an object of these kinds. A generic stands for all of its kinds.
@@ -382,7 +398,7 @@ ApprovalPolicy = Annotated[
     Annotated[Literal["never", "always"], Tag("value")] | Annotated[ApprovalRules, Tag("rules")],
     Discriminator(lambda value: "rules" if isinstance(value, dict | ApprovalRules) else "value"),
 ]
-"""The ``require_approval`` setting. The discriminator keeps a validation error to the alternative that was meant."""
+"""The ``require_approval`` setting. The discriminator limits validation errors to the form that the user intended."""
 
 
 DEFAULT_MAX_DELETES = 100
@@ -394,13 +410,13 @@ Scopes = dict[SourceName, list[Annotated[str, Field(pattern=r"^[A-Za-z0-9_*]+$")
 
 
 class PolicyChanged(Body):
-    """The writer's settings for the destination differ from the last recorded ones, and apply from here on.
+    """The destination's policy has changed. These settings apply from this event onwards.
 
     Attributes:
         require_scope: Only the sources in `scopes` are accepted.
         require_authentication: Only commands and decisions with a proven name are accepted.
         set_by: `worker` if a worker has declared the policy, or `default_branch` for a branch's copy of such a policy.
-            Only a worker that starts can then change it. Otherwise, any writer can.
+            In both cases, the policy can change only when a worker starts. If unset, any writer can change the policy.
     """
 
     precedence: Precedence
@@ -416,11 +432,11 @@ class PolicyChanged(Body):
     set_by: Literal["worker", "default_branch"] | None = Field(default=None, exclude_if=lambda value: not value)
 
     def list_differences(self, settings: Mapping[str, Any]) -> list[str]:
-        """Return the names of the settings that have another value in this policy."""
+        """Return the names of the ``settings`` whose values differ from this policy."""
         return sorted(name for name, value in settings.items() if getattr(self, name) != value)
 
     def get_approval_policy(self, source: str) -> ApprovalPolicy:
-        """Return the plans of a source that need an approval, whoever commits them."""
+        """Return the approval rules for a source's plans, regardless of who commits the plans."""
         if source not in self.approve_deletes or self.require_approval == "always":
             return self.require_approval
         if self.require_approval == "never":
@@ -431,13 +447,14 @@ class PolicyChanged(Body):
 
 
 class ServerIdentified(Body):
-    """The writer has met a server for the first time or at a new address, or has learned that it was restored.
+    """The writer connected to a new server or a new address, or learned that the server was restored.
 
     Attributes:
-        deployment_id: Infrahub's id of its database, which a copy shares. None if it tells none.
+        deployment_id: The id of Infrahub's database, or None if Infrahub reports no id. A copy of the database has the
+            same id.
         url: The address that was contacted.
         expected_id: The deployment id that the ledger knew so far, if any.
-        restore: Why a plan takes the server for a restored one.
+        restore: The plan's evidence that the server was restored.
     """
 
     deployment_id: str | None
@@ -447,7 +464,7 @@ class ServerIdentified(Body):
 
 
 class RecordedRelationship(BaseModel):
-    """A relationship as Infrahub's schema defines it. ``reverse`` has the names that its peers give the other end."""
+    """A relationship as Infrahub's schema defines it. ``reverse`` lists the names of the opposite end."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -458,7 +475,7 @@ class RecordedRelationship(BaseModel):
 
 
 class SchemaRecorded(Body):
-    """A plan names a kind for the first time, or its name or fields have changed in the schema since its last record.
+    """A plan uses a kind for the first time, or the kind's name or fields have changed since they were recorded.
 
     ``kind_id`` and the keys of ``fields`` are Infrahub's ids. Claims and owners follow the ``renamed`` fields.
     """
@@ -475,10 +492,12 @@ class SchemaRecorded(Body):
     parents: list[str] | None = Field(
         default=None,
         exclude_if=lambda value: value is None,
-        description="The relationships that lead to an object of which this one is a component. Since 0.6.0.",
+        description="The relationships that link a component to its parent object. Since 0.6.0.",
     )
     relationships: dict[str, RecordedRelationship] = Field(
-        default_factory=dict, exclude_if=lambda value: not value, description="By name. Since 0.7.0."
+        default_factory=dict,
+        exclude_if=lambda value: not value,
+        description="The kind's relationships, by name. Since 0.7.0.",
     )
 
 
@@ -486,15 +505,16 @@ class ApprovalRequested(Body):
     """A plan is stored, but waits for a decision.
 
     Attributes:
-        holds: Why it waits.
-        needs_approver: An approval rule applies, so an approver who is not the committer must decide. Otherwise
-            whoever may commit can.
+        holds: The reasons why the plan waits.
+        needs_approver: An approval rule applies, so an approver other than the committer must decide. If False, anybody
+            who may commit plans can decide.
         warnings: Clauses about what the writer could not confirm.
-        policy: The policy with which an approval queues the run.
+        policy: The options with which the run is queued after an approval.
         created_at, reverts, narrows: As in the manifest.
-        choosers: The people who have chosen values that the plan takes over. They count as its committers.
-        offers_keep: A rejection keeps the manual edits, and lets the changes that only waited with them go on. Up to
-            version 0.6.0, it was a no to those changes too.
+        choosers: The people who resolved conflicts in favour of this plan's values. They count as committers of the
+            plan.
+        offers_keep: Rejecting the plan keeps the manual edits, but does not reject the changes that only waited because
+            of those edits. Up to version 0.6.0, those changes were rejected too.
     """
 
     plan_checksum: str
@@ -532,7 +552,10 @@ class PlanDecided(Body, ProofFields):
 
 
 class PlanNarrowed(Body):
-    """Changes were rejected or withdrawn from a request. The others wait as the run ``remainder``, if there are any."""
+    """Some changes of a waiting plan were rejected or withdrawn.
+
+    Any other changes now wait as the run ``remainder``.
+    """
 
     remainder: str | None
 
@@ -545,7 +568,10 @@ class RejectionWithdrawn(Body):
 
 
 class PlanSuperseded(Body):
-    """Another run has withdrawn changes of this one or, if this is a ``duplicate``, already waits with the same.
+    """Another run has replaced this run.
+
+    The other run has withdrawn some of this run's changes. If ``duplicate`` is set, the other run was instead already
+    waiting with the same changes.
 
     ``superseded_by`` is None if Infrahub has lost the run's proposal.
     """
@@ -566,7 +592,11 @@ class Marker(BaseModel):
 
 
 class DestinationFrozen(Body, ProofFields):
-    """No operation starts until ``destination.unfrozen``. The database names the one ``in_flight``, which finishes."""
+    """The destination was frozen, so no operation starts until ``destination.unfrozen``.
+
+    The database sets ``in_flight`` to the operation that had already started, if any. That operation is allowed to
+    finish.
+    """
 
     actor: str
     reason: str
@@ -574,7 +604,7 @@ class DestinationFrozen(Body, ProofFields):
 
 
 class DestinationUnfrozen(Body, ProofFields):
-    """The freeze has ended, however often it was repeated."""
+    """The freeze has ended. One such event is enough, even if the destination was frozen several times."""
 
     actor: str
     reason: str
@@ -599,7 +629,7 @@ class OwnershipTransferred(Body, ProofFields):
 
 
 class ChosenValue(BaseModel):
-    """The source whose value a field of an object is to have."""
+    """The source whose value a person has chosen for one field of one object."""
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
 
@@ -610,10 +640,11 @@ class ChosenValue(BaseModel):
 
 
 class ConflictResolved(Body, ProofFields):
-    """A person chose between the values of some conflicts.
+    """A person resolved conflicts by choosing between the values of different sources.
 
     Attributes:
-        shown_at: The position at which the conflicts had those values. A choice has no effect on any others.
+        shown_at: The log position at which the person saw the conflicts. A choice applies only to the values at that
+            position.
     """
 
     choices: list[ChosenValue]
@@ -636,7 +667,9 @@ class LossAccepted(Body, ProofFields):
 
 
 class BranchOpened(Body):
-    """A run is about to write to a branch for the first time. Earlier events are about other branches of that name.
+    """A run is about to write to a branch for the first time.
+
+    Any earlier events in this log are about previous branches with the same name.
 
     Attributes:
         branch_id: Infrahub's id of the branch.
@@ -655,7 +688,7 @@ class BranchClosed(Body):
     Attributes:
         opened_position: The position of ``branch.opened`` in the branch's log.
         head_position, head_hash: The last event of that log about this branch.
-        merged_at, merged_by: The time in UTC and the name of the account, if Infrahub tells.
+        merged_at, merged_by: The time of the merge in UTC and the account that merged, if Infrahub reports them.
         proposal_id: The id of the Proposed Change through which it was merged, if any.
     """
 
@@ -690,7 +723,10 @@ class DeliveryStarted(Body, ProofFields):
 
 
 class DeliveryFailed(Detailed):
-    """An operation ended the run on its branch. The log of that branch has the outcome that these fields repeat."""
+    """A failed or uncertain operation ended the run on its branch.
+
+    These fields copy that outcome from the branch's log.
+    """
 
     error: str
     message: str | None
@@ -707,7 +743,7 @@ class RunProposed(Body):
 
 
 class ProposalWithdrawn(Body):
-    """The writer is about to close a Proposed Change, because the run ``withdrawn_by`` withdraws changes of it."""
+    """The writer is about to close a Proposed Change, because the run ``withdrawn_by`` withdraws changes from it."""
 
     withdrawn_by: str
     reason: str
@@ -716,10 +752,10 @@ class ProposalWithdrawn(Body):
 class ProposalEnded(Body):
     """A Proposed Change is no longer open. Unless it was merged, ``plan.rejected`` or ``plan.superseded`` follows.
 
-    It is recorded a second time, as ``merged``, if a person merges the branch of a closed proposal.
+    This event is recorded a second time, as ``merged``, if a person merges the branch of a closed proposal.
 
     Attributes:
-        request: What was rejected, if a person has closed it. From here on, it is the run's request.
+        request: The rejected changes, if a person has closed the Proposed Change. This becomes the run's request.
     """
 
     state: Literal["merged", "rejected", "withdrawn"]
@@ -784,27 +820,27 @@ class EventRole(Enum):
     """What an event means for a run."""
 
     BINDING = auto()
-    """It is about the binding, and belongs to no run."""
+    """The event is about the binding, and belongs to no run."""
     START = auto()
     """The run is in progress from here on."""
     OUTCOME = auto()
-    """It is the result of one attempt at an operation."""
+    """The event is the result of one attempt at an operation."""
     OBSERVATION = auto()
-    """It says what became of an attempt whose outcome is unknown. The run may have ended by then."""
+    """The event reports the check of an attempt whose outcome is unknown. The run may already have ended."""
     ENDING = auto()
     """The run is no longer queued or in progress, and has a new state."""
     STEP = auto()
-    """It is any other entry in the run's timeline."""
+    """The event is any other entry in the run's timeline."""
 
 
 class KindDefinition(NamedTuple):
-    """What a kind of event means.
+    """The definition of one kind of event.
 
     Attributes:
-        body: The model of its body.
-        role: Its place in a run.
+        body: The model of the event's body.
+        role: The event's role in a run.
         state: The state in which an ending leaves the run. None for the other roles.
-        since: The first release that records it.
+        since: The first release that records this kind.
     """
 
     body: type[Body]
@@ -867,7 +903,7 @@ TERMINAL_KINDS = _select_kinds(EventRole.ENDING)
 RUN_END_KINDS = frozenset(
     kind for kind, definition in EVENT_KINDS.items() if definition.state and not definition.state.is_unapproved
 )
-"""The events that can end an attempt. ``plan.refused`` also occurs outside of one."""
+"""The events that can end a run that is in progress. ``plan.refused`` can also occur before a run starts."""
 
 WRITER_DIED = "WriterDiedError"
 """The error code that a new writer records for an operation left in flight."""
@@ -881,7 +917,7 @@ CRASH_ERRORS = frozenset({WRITER_DIED, WRITER_CANCELLED})
 
 @dataclass(frozen=True, slots=True)
 class NewEvent:
-    """An event to append. ``body`` holds the canonical bytes, and ``detail`` the texts to store beside it."""
+    """An event to append. ``body`` holds the canonical bytes, and ``detail`` holds the separately stored messages."""
 
     event_id: uuid.UUID
     kind: str
@@ -897,9 +933,9 @@ class NewEvent:
 class StoredEvent(NamedTuple):
     """A stored event. ``recorded_at`` is in UTC, from the database clock.
 
-    This is a tuple because a replay creates very many. The field order matches the columns of the event queries.
-    ``kind`` is plain text, because a newer version may have recorded a kind that this one does not know.
-    ``detail`` is no column, and is never published with the event. See :mod:`ledger.events.details`.
+    This is a tuple because replaying a log creates a very large number of events. The field order matches the columns
+    of the event queries. ``kind`` is plain text, because a newer version may have recorded an unknown kind. ``detail``
+    is not a column, and is never published with the event. See :mod:`ledger.events.details`.
     """
 
     url: str
@@ -934,7 +970,8 @@ def derive_event_id(
 ) -> uuid.UUID:
     """Return the ID of an event. It depends only on what the event is about, so a retry has the same ID (G7).
 
-    ``key`` tells apart events that agree in all other arguments. It is an epoch, an attempt or a position, for example.
+    ``key`` distinguishes events whose other arguments are equal. Typical keys are an epoch, an attempt number or a
+    position.
     """
     name = canonical_json_bytes([kind, url, branch, run_id, operation_id, key]).decode()
     return uuid.uuid5(NAMESPACE, name)

@@ -1,9 +1,11 @@
-"""The hash chain of a binding's events (G8). ``docs/reference/chain.md`` specifies it.
+"""Compute and verify the hash chain of a destination's events (G8).
 
-The database computes the hashes in SQL. This module is a second implementation, so that each checks the other.
+``docs/reference/chain.md`` specifies the chain. The database computes the hashes in SQL. This module is an independent
+implementation, so the two implementations check each other.
 
-The chain reveals changed, removed, inserted and reordered events. Detecting a truncated log, or one whose later hashes
-were all recomputed, also requires a head that is stored elsewhere.
+The chain reveals changed, removed, inserted and reordered events. On its own, the chain cannot reveal that the log was
+truncated, or that all hashes after a change were recomputed. Detecting those cases requires a copy of the latest hash
+that is stored outside the database.
 """
 
 from __future__ import annotations
@@ -73,10 +75,10 @@ class ChainBreak(StrEnum):
     """How an event breaks the chain. Each value is a sentence about that event."""
 
     GAP = "One or more events before it are missing."
-    ORDER = "It is duplicated or out of order."
-    LINK = "It does not link to the hash of the previous event."
-    HASH = "Its content does not match its hash."
-    BINDING = "It belongs to another binding."
+    ORDER = "The event is duplicated or out of order."
+    LINK = "The event does not link to the hash of the previous event."
+    HASH = "The event's content does not match its hash."
+    BINDING = "The event belongs to a different destination."
 
 
 @dataclass(slots=True)
@@ -94,7 +96,7 @@ class ChainVerifier:
     head: bytes = GENESIS
 
     def feed(self, event: StoredEvent) -> list[ChainBreak]:
-        """Check the next event and return its breaks.
+        """Check the next event, and return the ways in which it breaks the chain.
 
         Verification continues from the event's stored hash, so a changed event is reported only once.
         """

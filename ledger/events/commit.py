@@ -1,4 +1,4 @@
-"""The commit: a request to apply a plan, which it identifies by checksum and location."""
+"""Define the commit, which is a request to apply a plan. A commit identifies its plan by checksum and location."""
 
 from __future__ import annotations
 
@@ -45,7 +45,11 @@ class Policy(BaseModel):
         default=None,
         description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
     )
-    deliver: Delivery = Field(default="direct", description="The destination can require `proposed_change`.")
+    deliver: Delivery = Field(
+        default="direct",
+        description="Whether to write directly or through a Proposed Change. "
+        "The destination's settings can require `proposed_change`.",
+    )
 
 
 class PolicyChanges(BaseModel):
@@ -82,14 +86,14 @@ class PlanCommit(ProofFields):
     artifact: str
     ledger_position: LedgerPosition | None = None
     actor: str
-    authenticated: bool = Field(default=False, description="Whether `proof` is more than a claim.")
+    authenticated: bool = Field(default=False, description="Whether the actor's name was verified.")
     reason: str = ""
     policy: Policy = Policy()
     committed_at: str
     traceparent: str | None = None
 
     def attribute_to(self, principal: Principal) -> PlanCommit:
-        """Return this commit with another principal."""
+        """Return a copy of this commit that is attributed to ``principal``."""
         cleared = dict.fromkeys(ProofFields.model_fields)
         return self.model_copy(update=cleared | principal.to_fields() | {"authenticated": principal.is_proven})
 

@@ -1,12 +1,14 @@
-"""The texts of refusals and errors, which are kept beside the log (ADR 0094).
+"""Store the messages of refusals and errors separately from the event log (ADR 0094).
 
-Such a text can quote a value, and a value can be a pasted password. A stale plan is therefore recorded in two parts::
+A message can quote a data value, and that value could be a password that somebody pasted into the wrong field. A
+refusal is therefore recorded in two parts, the event and its *detail*. For example::
 
     event    {"detail": "9f2c...", "findings": [{"code": "StalePlanError", "checked": "note of LabHost 'sw1'", ...}]}
     detail   {"findings": [{"message": "The note of ...", "expected": "...", "found": "..."}], "salt": "..."}
 
-The event has the SHA-256 of its detail, so the texts cannot be changed unnoticed. Only the event is hashed into the
-chain and published. It says everything that a fold decides by, and stays valid without its detail.
+The event contains the SHA-256 of the detail, so any change to the messages can be detected. Only the event is part of
+the hash chain, and only the event is published. The event contains everything needed to reconstruct the state of a run,
+and stays valid without its detail.
 """
 
 from __future__ import annotations
@@ -23,7 +25,7 @@ from ledger.events.catalog import EVENT_KINDS, Body, Detailed, PlanRefused, Stor
 from ledger.plan.canonical import canonical_json_bytes
 
 PLACEHOLDER = "The text is kept beside the log."
-"""What an event has instead of a message."""
+"""The text that an event contains in place of its message."""
 
 _DETAILED_KINDS = frozenset(kind for kind, definition in EVENT_KINDS.items() if issubclass(definition.body, Detailed))
 _DIGEST = re.compile(rb'"detail":"([0-9a-f]{64})"')
@@ -40,7 +42,10 @@ class FindingTexts(BaseModel):
 
 
 class EventDetail(BaseModel):
-    """The `findings` of a refusal, or the `message` of an error. `salt` keeps the digest from confirming a guess."""
+    """The `findings` of a refusal, or the `message` of an error.
+
+    The random `salt` prevents anybody from using the published digest to confirm a guess of the text.
+    """
 
     salt: str
     message: str | None = None
@@ -48,7 +53,7 @@ class EventDetail(BaseModel):
 
 
 def detach_texts(body: BodyT) -> tuple[BodyT, bytes | None]:
-    """Return a body as it is recorded, and the bytes of its detail. Most kinds of bodies have none."""
+    """Split a body into the part that the log records and the bytes of its detail. Most bodies have no detail."""
     if not isinstance(body, Detailed):
         return body, None
     fields = body.model_dump(include={"message", "findings"})
@@ -62,7 +67,7 @@ def detach_texts(body: BodyT) -> tuple[BodyT, bytes | None]:
 
 
 def attach_texts(body: BodyT, data: bytes | None) -> BodyT:
-    """Return a recorded body with the texts of its detail. Raise ``ValueError`` if that is not the one it names."""
+    """Return a recorded body with its messages restored. Raise ``ValueError`` if ``data`` has the wrong digest."""
     if data is None:
         return body
     if not isinstance(body, Detailed) or hashlib.sha256(data).hexdigest() != body.detail:

@@ -1,4 +1,4 @@
-"""A stored event with its parsed body, and the plan lines that it refers to."""
+"""Parse the bodies of stored events, and combine each event with the parts of the plan that it refers to."""
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ class PlanLines:
         plan_checksum: The checksum of the plan, in hex.
         object_key: The SHA-256 of the object's kind and identity.
         operation: The decoded line of the operation.
-        coverage: Its decoded coverage line. A step has none, and neither has a plan from another tool.
+        coverage: The operation's decoded line in the coverage report. None for a follow-up write to the same object (a
+            step), and for a plan from another tool.
     """
 
     source: str
@@ -51,47 +52,75 @@ class PlanLines:
 
     @property
     def planned_node_id(self) -> str | None:
-        """The node that the plan addresses, if any. That of a recorded delete is only in the coverage line."""
+        """The id of the node that the plan addresses, if any. For a recorded delete, only the coverage line has it."""
         return self.operation.get("destination_id") or (self.coverage or {}).get("destination_id")
 
 
 class PlannedChanges(View):
-    """The number of objects that a plan creates, updates and deletes, cascades included, and of its changed claims."""
+    """A summary of what a plan changes.
+
+    `create`, `update` and `delete` count objects, including objects that a delete removes indirectly. `claims` counts
+    the changes to the ledger's records of what the source supplies.
+    """
 
     create: int = 0
     update: int = 0
     delete: int = 0
     claims: int = 0
-    direct_deletes: dict[str, int] = Field(default={}, description="The deletes without their cascades, by kind.")
-    edits: int = Field(default=0, description="The manual edits that it undoes, if it is held for that.")
-    cleared: dict[str, int] = Field(default={}, description="The values of a mass loss that it empties, by field.")
-    collapsed: dict[str, int] = Field(default={}, description="Those that it replaces with one value, by field.")
-    other_creates: int = Field(default=0, description="The creates that `edits` does not account for.")
-    other_updates: int = Field(
-        default=0, description="The updates that do more than rename, undo edits and lose values."
+    direct_deletes: dict[str, int] = Field(
+        default={}, description="The number of deletes by kind, excluding objects that are removed indirectly."
     )
-    unstated: dict[str, int] = Field(default={}, description="The values that it releases without a write, by field.")
-    released: int = Field(default=0, description="The objects that it releases without a write.")
-    forced: int = Field(default=0, description="The fields that it takes from their owners.")
-    # These two are omitted at 0, so that the stored runs of earlier versions still equal a new fold.
+    edits: int = Field(
+        default=0, description="The number of manual edits that the plan would undo, if those edits require a decision."
+    )
+    cleared: dict[str, int] = Field(
+        default={},
+        description="The number of values that the plan would clear in a suspected mass loss of data, by field.",
+    )
+    collapsed: dict[str, int] = Field(
+        default={},
+        description="The number of values that the plan would overwrite with one identical value "
+        "in a suspected mass loss of data, by field.",
+    )
+    other_creates: int = Field(default=0, description="The number of creates that do not undo a manual edit.")
+    other_updates: int = Field(
+        default=0,
+        description="The number of updates with changes that are not counted in "
+        "`renamed`, `edits`, `cleared` or `collapsed`.",
+    )
+    unstated: dict[str, int] = Field(
+        default={},
+        description="The number of values that the source stops supplying but that stay in Infrahub, by field.",
+    )
+    released: int = Field(
+        default=0, description="The number of objects that the source stops owning but that stay in Infrahub."
+    )
+    forced: int = Field(
+        default=0, description="The number of fields whose ownership the plan takes from other sources."
+    )
+    # These two fields are omitted at 0, so that runs stored by earlier versions still match a replay of the log.
     renamed: int = Field(
-        default=0, exclude_if=lambda count: not count, description="The suspected renames that it writes."
+        default=0,
+        exclude_if=lambda count: not count,
+        description="The number of suspected renames that the plan would apply.",
     )
     matched: int = Field(
         default=0,
         exclude_if=lambda count: not count,
-        description="The suspected renames in which the object keeps its name, because the source may not write it.",
+        description="The number of suspected renames in which the object keeps its name, "
+        "because the source is not allowed to change the name.",
     )
     names: dict[str, list[str]] = Field(
         default={},
-        description="The objects that its title names, for `delete`, `edits`, `update`, `create` and `released`."
+        description="The object names shown in the run's title,"
+        " under the keys `delete`, `edits`, `update`, `create` and `released`."
         " For `renamed` and `matched`, each entry has both names, as in `sw1 to core1`."
         " The names are escaped and shortened, and secrets are masked.",
     )
 
     @property
     def only_undoes_edits(self) -> bool:
-        """Whether the source asks for nothing but the repair of manual edits."""
+        """Whether the plan does nothing except undo manual edits."""
         writes = (self.delete, self.cleared, self.collapsed, self.other_creates, self.other_updates)
         return self.edits > 0 and not any(
             (*writes, self.unstated, self.released, self.forced, self.renamed, self.matched)
@@ -99,14 +128,14 @@ class PlannedChanges(View):
 
     @property
     def only_deletes(self) -> bool:
-        """Whether the source asks for nothing but deletes."""
+        """Whether the plan does nothing except delete objects."""
         others = (self.create, self.update, self.unstated, self.released, self.forced, self.matched)
         return self.delete > 0 and not any(others)
 
 
 @dataclass(frozen=True, slots=True)
 class LoadedEvent:
-    """An event with everything that a fold needs to know about it.
+    """An event together with all the data that is needed to update the projections.
 
     Attributes:
         event: The stored event.
@@ -133,10 +162,10 @@ def count_objects(operation: dict[str, Any]) -> int:
 
 
 def parse_body(event: StoredEvent, operation: dict[str, Any] | None = None) -> Body | None:
-    """Return the body of an event with its texts, or None if this version cannot read it.
+    """Return the body of an event with its messages, or None if this version cannot read the body.
 
-    Until 0.6.0, texts were recorded with their secrets. To mask an outcome's, pass the decoded line of its operation.
-    For ``delivery.failed``, use :func:`mask_early_delivery`.
+    Up to version 0.6.0, messages were recorded without masking secrets. To mask the secrets in an outcome's message,
+    pass the decoded plan line as ``operation``. For ``delivery.failed``, use :func:`mask_early_delivery`.
 
     Raises:
         TamperingError: The event or its detail was edited.
@@ -166,7 +195,10 @@ def _mask_early_texts(body: Body, operation: dict[str, Any]) -> Body:
 
 
 async def mask_early_delivery(failure: DeliveryFailed, plan_lines: AsyncIterable[bytes]) -> DeliveryFailed:
-    """Mask a message of version 0.6.0 or earlier. It names no operation, so this looks for all secrets of its plan."""
+    """Mask the secrets in a ``delivery.failed`` message from version 0.6.0 or earlier.
+
+    The event does not identify an operation, so the message is searched for every secret in the plan.
+    """
     if failure.detail is not None or failure.message is None:
         return failure
     secrets = []
@@ -178,7 +210,7 @@ async def mask_early_delivery(failure: DeliveryFailed, plan_lines: AsyncIterable
 
 
 def build_malformed_error(event: StoredEvent, part: str) -> TamperingError:
-    """Return the error for an event whose ``part``, its body or its plan, cannot be parsed."""
+    """Return the error for an event whose body or plan cannot be parsed. ``part`` says which of the two is invalid."""
     return TamperingError(
         f"Event {event.position} of {event.url} [{event.branch}] has an invalid {event.kind} {part}.",
         next_action="run `apply-ledger verify`",

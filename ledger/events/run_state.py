@@ -1,4 +1,4 @@
-"""The states of a run and what each of them means. ``docs/development/architecture.md`` has the diagram."""
+"""Define the states of a run. ``docs/development/architecture.md`` has the state diagram."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class RunState(StrEnum):
 
 
 class StateDefinition(NamedTuple):
-    """What a state means.
+    """The properties of one run state.
 
     Attributes:
         phase: The group of states that commands treat alike.

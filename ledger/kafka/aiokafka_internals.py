@@ -1,7 +1,8 @@
-"""Every use of aiokafka's private attributes and undocumented modules, each with its reason.
+"""Keep all uses of aiokafka's private attributes and undocumented modules in one place.
 
-These can change in any release of aiokafka, so ``pyproject.toml`` allows only one minor version. Before raising that
-limit, compare this module with the new release and run ``tests/kafka``.
+Each use explains why the public API is not enough. These internals can change in any release of aiokafka, so
+``pyproject.toml`` allows only one minor version. Before allowing a newer version, compare this module with the new
+release and run ``tests/kafka``.
 """
 
 # ruff: noqa: SLF001 - this module exists to contain the private accesses

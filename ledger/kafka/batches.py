@@ -1,10 +1,12 @@
-"""Screening of the record batches that a consumer fetches (G10).
+"""Protect the Kafka consumer from oversized or damaged batches of messages (G10).
 
-Kafka stores messages in batches, which a publisher may compress. aiokafka decompresses a batch without a limit, so 30
-kB of zstd can take a gigabyte. If it cannot read one, it does not say which, and fails there again after a restart.
+Kafka stores messages in batches, which a publisher may compress. aiokafka decompresses a batch without a size limit, so
+30 kB of zstd data can expand to a gigabyte. If aiokafka cannot read a batch, it does not report which batch failed, and
+it fails on the same batch after a restart.
 
-So each batch is read here first, within limits. One that fails is replaced by a single message with the header
-``UNREADABLE_HEADER``, at the batch's last offset. The intake refuses that like any other, and moves on.
+This module therefore reads each batch first, with size limits. An unreadable batch is replaced by one placeholder
+message, which has the header ``UNREADABLE_HEADER`` and the batch's last offset. The consumer refuses the placeholder
+like any other invalid message, and continues with the next batch.
 
 The format is described at https://kafka.apache.org/documentation/#recordbatch.
 """
@@ -90,7 +92,7 @@ def _measure(codec: int, content: bytes) -> int:
 
 
 def _iter_snappy_blocks(content: bytes) -> Iterator[bytes]:
-    """Yield the one block that librdkafka writes, or the blocks with a size before each that Java writes."""
+    """Yield the snappy blocks. librdkafka writes one block, and Java writes a series of length-prefixed blocks."""
     if not content.startswith(_SNAPPY_JAVA_HEADER):
         yield content
         return

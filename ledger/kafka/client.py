@@ -1,9 +1,11 @@
-"""Connections to Kafka.
+"""Open and close connections to Kafka.
 
-aiokafka waits for ever for unreachable brokers, and a producer whose send has failed is rejected from then on, because
-its sequence numbers have a gap. So there is one rule: every call has a deadline, and a client is discarded after any
-error. Messages that a discarded client had queued may still arrive. Their senders repeat them, and readers ignore
-duplicates (G7).
+Every call has a deadline, because aiokafka would wait for ever for unreachable brokers. A client is also discarded
+after any error. The reason is that a failed send leaves a gap in a producer's sequence numbers, after which the brokers
+reject that producer.
+
+Messages that a discarded client had queued may or may not arrive. The caller therefore sends them again, and readers
+ignore the duplicates (G7).
 """
 
 from __future__ import annotations
@@ -29,7 +31,7 @@ from ledger.kafka.settings import KafkaSettings
 _CLIENT_ERRORS = (KafkaError, OSError, TimeoutError)
 
 _CLOSE_TIMEOUT = 2.0
-"""Seconds that a client gets to say goodbye to the brokers."""
+"""Seconds to wait for a client to disconnect cleanly."""
 
 _METADATA_MAX_AGE_MS = 10_000
 """How soon a consumer notices new partitions. aiokafka's default is five minutes."""

@@ -1,7 +1,8 @@
-"""The messages on the topics: plan commits, ledger events and the change feed.
+"""Encode and decode the Kafka messages: requests to apply a plan (commits), ledger events and the change feed.
 
-The key of a message is its binding, which keeps a destination's messages in order on one partition. The headers are
-CloudEvents attributes in binary mode. A commit refers to its plan by checksum, so its size does not depend on the plan.
+A message's key is the destination's URL and branch, so each destination's messages stay in order on one partition. The
+headers are CloudEvents attributes in binary mode. A commit refers to its plan by checksum, so the size of the message
+does not depend on the size of the plan.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, 
 from ledger.plan.canonical import canonical_json_bytes
 
 MAX_BATCH_BYTES = 4 * 1024 * 1024
-"""The size of a batch after decompression. By default, Kafka's clients stay below a quarter of this."""
+"""The maximum size of a batch after decompression. By default, Kafka's clients stay below a quarter of this."""
 
 MAX_BATCH_MESSAGES = 10_000
 UNREADABLE_HEADER = "ledger_unreadable_batch"
@@ -43,7 +44,7 @@ _UNIX_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """A Kafka message. Our own always have a key and a value."""
+    """A Kafka message. Messages from apply-ledger always have a key and a value."""
 
     key: bytes | None
     value: bytes | None
@@ -205,7 +206,7 @@ def _check_identifiers(commit: PlanCommit, message: Message) -> None:
         raise _build_refusal(
             "The commit's id does not match its run.",
             "commit_id",
-            expected="the id that follows from run id and checksum",
+            expected="the id derived from the run id and the checksum",
             found="another id",
         )
     if not _BRANCH_NAME.fullmatch(commit.binding.branch):
@@ -214,7 +215,10 @@ def _check_identifiers(commit: PlanCommit, message: Message) -> None:
         )
     if message.key != encode_key(commit.binding):
         raise _build_refusal(
-            "The message's key does not match its commit.", "key", expected="the commit's binding", found="another key"
+            "The message's key does not match its commit.",
+            "key",
+            expected="the commit's URL and branch",
+            found="another key",
         )
 
 

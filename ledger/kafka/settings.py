@@ -1,4 +1,4 @@
-"""The ``[kafka]`` table of the settings. This module does not import aiokafka, which is slow to load."""
+"""Define the ``[kafka]`` settings. This module does not import aiokafka, which is slow to load."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ class KafkaSettings(BaseModel):
             raise ValueError("change_topic must differ from commits_topic and events_topic")
         return self
 
-    # The client ignores settings that its protocol does not use, so a user could believe in a protection that is off.
+    # The client ignores settings that its protocol does not use, so a user could wrongly assume that they apply.
 
     @model_validator(mode="after")
     def _check_credentials(self) -> Self:

@@ -3,9 +3,11 @@
 Start with ``rules``, which has a worked example and defines the terms. It builds on ``baseline``, ``choices`` and
 ``releases``. The other modules each cover one subject:
 
-- ``reverts``, ``transfers`` and ``disputes`` apply a revert, a transfer and a resolved conflict to an object.
-- ``unconfirmed`` reports the values that no source states any more.
+- ``reverts`` restores ownership when a run is reverted.
+- ``transfers`` moves ownership from one source to another.
+- ``disputes`` records a person's choice between conflicting values.
+- ``unconfirmed`` reports the values that no source supplies any more.
 - ``precedence`` validates and expands the setting that ranks the sources.
-- ``field_history`` and ``link_ends`` track the schema's renames and relationships, as the log has recorded them.
-- ``former_values`` finds the values that a row has supplied for a different object in the past.
+- ``field_history`` and ``link_ends`` track the renames and relationships in Infrahub's schema.
+- ``former_values`` finds the values that a source's row has supplied for a different object in the past.
 """

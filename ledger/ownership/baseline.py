@@ -1,11 +1,15 @@
-"""Track baselines: each field's last value that the ledger wrote, or found to agree with the source (ADR 0048).
+"""Track the value that each field is expected to have in Infrahub, called its *baseline* (ADR 0048).
 
-A *manual edit* is a difference from the baseline. The baseline is usually the value that the field's owner claims, so
-only the exceptions are stored. For example:
+The baseline is the last value that apply-ledger wrote, or that already matched the source. Any other value in Infrahub
+is a *manual edit*.
 
-- A run clears the site of sw1 to prepare for a delete, and then fails. The site is claimed, but its baseline is null.
-- The owner of the serial number ``A`` releases the field, and a source that claims ``B`` becomes the owner. The
-  baseline remains ``A`` until that source writes ``B``.
+The ledger already records the values that each source supplies (the source's *claims*). The baseline usually equals the
+claim of the source that owns the field, so only the exceptions are stored. For example:
+
+- A run clears the site of sw1 to prepare for a delete, and then fails. The source still claims the site, but the
+  baseline is null.
+- The source that supplied the serial number ``A`` gives up the field, and a source that claims ``B`` becomes the owner.
+  The baseline remains ``A`` until the new owner writes ``B``.
 
 ``ObjectOwnership.get_baseline`` combines the claimed values with the stored exceptions.
 """

@@ -1,12 +1,13 @@
-"""Represent a person's choice in a conflict, which acts as a precedence for one field of one object (ADR 0081).
+"""Represent a person's choice between the conflicting values of two or more sources (ADR 0081).
 
-For example, a spreadsheet owns the serial number ``A``, NetBox has ``B``, and Ada chooses ``B``:
+A choice gives one source priority for one field of one object. For example, a spreadsheet owns the serial number ``A``,
+NetBox has ``B``, and Ada chooses ``B``. The table shows what can happen in later syncs:
 
 ========================================  ========================================================================
 NetBox repeats ``B``                      ``B`` is written, and NetBox owns the field.
-The sheet repeats ``A``                   ``A`` is overruled, even if either export was incomplete in between.
+The sheet repeats ``A``                   ``A`` is overruled, even if a source briefly omitted its value.
 The sheet changes to ``C``                Ada has not seen that value, so the conflict is open again.
-NetBox changes to ``C`` before the write  The choice ends.
+NetBox changes to ``C`` before the write  Ada's choice no longer applies.
 NetBox changes to ``C`` after the write   ``C`` is written because NetBox is the owner, and ``A`` stays overruled.
 ========================================  ========================================================================
 """

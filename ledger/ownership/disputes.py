@@ -2,7 +2,7 @@
 
 For example, Ada sees that a spreadsheet has the serial number ``A`` and NetBox has ``B``, and she chooses NetBox. A run
 may have changed either value while she was deciding, so callers check :func:`has_same_dispute` before they call
-:func:`record_choice`. ``choices`` describes how the recorded choice affects later passes.
+:func:`record_choice`. The module ``choices`` describes how the recorded choice affects later syncs.
 """
 
 from __future__ import annotations

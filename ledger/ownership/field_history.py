@@ -1,17 +1,18 @@
 """Track the names that kinds and fields have had, so that ownership survives a rename in the schema.
 
-Claims refer to fields by name, but Infrahub identifies a field by an id that a rename does not change. Before a run
-starts, the writer appends ``schema.recorded`` for each of the run's kinds whose fields differ from the last record. The
-projection then renames the fields in all claims. Until then, code that has the current schema applies the renames while
-it reads the claims.
+The ledger records the values that each source supplies (the source's *claims*) by field name. Infrahub also gives each
+field an id, which a rename does not change. Before a run starts, the writer appends a ``schema.recorded`` event for
+each of the run's kinds whose fields have changed. When that event is processed, the fields are renamed in all stored
+claims. Until then, readers use the current schema to translate the names as they load the claims.
 
-Only the default branch renames claims. A record from another branch adds new fields, but keeps the names of existing
-fields. Claims therefore use the same names on all branches, and can be inherited and merged.
+Claims are renamed only when the schema changes on the default branch. An event from any other branch adds new fields,
+but keeps the names of existing fields. Claims therefore use the same names on all branches, and can be inherited and
+merged.
 
 A renamed kind is tracked in the same way, by the kind's id.
 
-Scopes, precedence and approval rules do not follow a rename, because the operator's settings file would then differ
-from the rules in force. An outdated name in those settings causes the plan to be refused.
+The settings for scopes, precedence and approval rules are not renamed automatically, because the operator's settings
+file would then differ from the rules in force. An outdated name in those settings causes the plan to be refused.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Pair the relationships that form the two ends of a link, using the schema recorded in the log (ADR 0054)."""
+"""Pair the relationships that form the two ends of a link, such as a device's site and the site's devices.
+
+The pairs come from the schema that is recorded in the event log (ADR 0054).
+"""
 
 from __future__ import annotations
 

@@ -1,9 +1,10 @@
-"""Validate a destination's precedence against its schema, and expand it to each kind and field that it covers.
+"""Validate the ``precedence`` setting, which ranks the sources, and expand it to every kind and field that it covers.
 
-An operator may name a generic, or either end of a relationship. Ownership is recorded for node kinds, and on the ends
-that have cardinality one. An entry for ``LocationSite.devices`` therefore applies to ``DcimDevice.site``.
+An entry in the setting may name an Infrahub generic (a base type of several kinds), or either side of a relationship.
+However, ownership is recorded only for concrete kinds, and only on the side of a relationship that links to a single
+object. An entry for ``LocationSite.devices`` is therefore translated to ``DcimDevice.site``.
 
-Both ends of a one-to-one link must have the same owner, so the most specific entry for either end applies to both.
+Both sides of a one-to-one link must have the same owner, so the most specific entry for either side applies to both.
 """
 
 from __future__ import annotations
@@ -107,7 +108,7 @@ def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
         raise _build_error(f"the unknown field {kind}.{with_close_match(field, known)}")
     paths = [path for node_kind in node_kinds for path in _iter_owned_ends(node_kind, field, schema)]
     if node_kinds and not paths:
-        raise _build_error(f"{name}, which has no owner because the peers of all sources are merged")
+        raise _build_error(f"{name}, which has no owner because the list combines the links from all sources")
     return paths
 
 

@@ -1,12 +1,13 @@
-"""Combine and filter released values, which a source supplied in the past but no longer claims (ADR 0081).
+"""Combine and filter *released* values, which a source supplied in the past but has since given up (ADR 0081).
 
-For example, a spreadsheet has given sw1 the serial number ``A`` and the tag ``leased``, and both fields are then
-removed from its mapping. The spreadsheet no longer claims or owns them, so another source may write any serial number.
-However, no source has stated that the values are wrong, so both are remembered as *released* by the spreadsheet. As
-with unstated values, a blank clears a released value only if it comes from a source that has supplied that value.
+For example, a spreadsheet has given sw1 the serial number ``A`` and the tag ``leased``. Both fields are then removed
+from the spreadsheet's mapping. The spreadsheet no longer owns the fields, so another source may write any serial
+number. However, no source has said that the values are wrong, so the ledger remembers both as released. This protects
+them from being erased: an empty cell clears a released value only if the cell's source once supplied that value.
 
-A released value is remembered as long as it is the baseline of its field, and its source does not claim the field
-again. Released values are stored as a ``Claim`` that has only values, links and peers.
+A released value is forgotten when it is no longer the field's expected value in Infrahub (see ``baseline``), or when
+its source supplies the field again. Released values are stored as a ``Claim`` in which only ``values``, ``links`` and
+``peers`` are set.
 """
 
 from __future__ import annotations

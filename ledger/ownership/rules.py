@@ -7,28 +7,31 @@ For example, a spreadsheet is the first source to supply a serial number for ``s
 >>> device.owners
 {'serial': 'sheet'}
 
-NetBox has a different serial number. Its claim is recorded, but its value is a conflict and is not written:
+NetBox has a different serial number. The ledger records that value as NetBox's *claim*. The value conflicts with the
+owner's value, so it is not written:
 
 >>> device.set_claim("netbox", Claim(identity={"name": "sw1"}, values={"serial": "B"}), precedence)
 >>> device.decide_write("netbox", "serial", "B", precedence)
 WriteVerdict(may_write=False, conflict='open')
 
 Later, the column is missing from the spreadsheet. Missing data does not change values or ownership (ADR 0081), so the
-sheet still owns ``A``, but the value is now unconfirmed. The next event decides what happens to it:
+sheet still owns ``A``, but the value is now *unconfirmed*, because no source supplies it. The table shows what can
+happen next:
 
 ============================  ==================================================================================
 NetBox repeats ``B``          Nothing changes. ``B`` is still a conflict.
 NetBox changes to ``C``       A new value replaces an unconfirmed value. NetBox writes ``C`` and owns the field.
 NetBox has a blank            NetBox retracts ``B``, and ``A`` stays.
-The sheet has a blank         The sheet retracts ``A``, which is cleared. NetBox's next pass writes ``B``.
-The sheet releases the field  ``A`` stays, without an owner. NetBox's next pass writes ``B``.
+The sheet has a blank         The sheet retracts ``A``, which is cleared. NetBox's next sync writes ``B``.
+The sheet releases the field  ``A`` stays, without an owner. NetBox's next sync writes ``B``.
 ============================  ==================================================================================
 
 This package uses the following terms. ``docs/concepts/several-sources.md`` describes the rules for users.
 
 ===========  =====================================================================================================
 claim        The values and links that one source last supplied for one object, whether or not they were written.
-claimant     A source that maps the object. Enriching it (``update_only``) or listing it as a peer does not count.
+claimant     A source that syncs the object itself. A source that only adds values (``update_only``) or only links
+             to the object is not a claimant.
 owner        The source whose value a field should have. Only attributes and cardinality-one relationships have an
              owner. The value of such a relationship is a node id.
 conflict     A stated value that differs from the owner's value. Conflicts are derived from claims, not stored.
@@ -38,13 +41,13 @@ stated       Present in the source's latest data. If the row or cell is missing,
 unconfirmed  Supplied by a source in the past, but not stated by any source now.
 released     No longer claimed, but remembered so that another source's blank does not clear the value.
 retracted    No longer claimed, and not remembered.
-baseline     The last value that the ledger wrote, or found to agree with the source. Any other value at the
+baseline     The last value that apply-ledger wrote, or that already matched the source. Any other value at the
              destination is a manual edit.
 ===========  =====================================================================================================
 
-Blank text does not count as a value. The log can still contain claims on blank text, and replaying the log must always
-give the same result. Code that makes a decision therefore calls ``without_blanks`` first. The next plan that claims the
-object removes the blanks permanently.
+Blank text does not count as a value. However, the log can contain claims on blank text. They are kept when the log is
+read, because replaying the log must always give the same result. Code that makes a decision therefore calls
+``without_blanks`` first. The next plan that claims the object removes the blanks permanently.
 """
 
 from __future__ import annotations
@@ -392,8 +395,8 @@ class ObjectOwnership(BaseModel):
             self.set_choice(field, remaining)
 
     def set_choice(self, field: str, choice: Choice | None) -> None:
-        # Shallow copies of this object share the dictionary, so replace it instead of modifying it.
         """Replace the choice on a field. Remove it if ``choice`` is None or does not cover the owner's value."""
+        # Shallow copies of this object share the dictionary, so replace it instead of modifying it.
         self.choices = _omit(self.choices, [field])
         if choice is None:
             return

@@ -1,7 +1,7 @@
-"""Apply ``ownership transfer`` and ``ownership release`` to one object.
+"""Apply the commands ``ownership transfer`` and ``ownership release`` to one object.
 
 For example, after the sync ``sheet`` is renamed to ``assets``, a transfer makes ``assets`` the owner of every field
-that ``sheet`` owned. The public functions modify ``owned`` in place.
+that ``sheet`` owned. The public functions modify their ``owned`` argument in place.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""Find the unconfirmed values of an object, for reports.
+"""Find an object's *unconfirmed* values, which a source supplied in the past but no source supplies now.
 
 For example, a spreadsheet supplied the serial number of ``sw1``, and the column has since disappeared. The value stays
-in Infrahub, but no source keeps it up to date, so ``drift`` lists it as unconfirmed.
+in Infrahub, but no source keeps it up to date, so the ``drift`` command lists it as unconfirmed.
 """
 
 from __future__ import annotations

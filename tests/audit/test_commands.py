@@ -164,7 +164,7 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
     events = cli.folder / "evidence" / "events.ndjson"
     events.write_text(events.read_text().replace("summer", "winter"))
     failed = cli.run("verify", "--export", "evidence", "--key", key["key"], **offline)
-    assert (failed.returncode, "(chain): Its content does not match its hash." in failed.stdout) == (9, True)
+    assert (failed.returncode, "(chain): The event's content does not match its hash." in failed.stdout) == (9, True)
 
 
 @pytest.mark.slow

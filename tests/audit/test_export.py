@@ -145,7 +145,7 @@ async def test_tampered_ledger_can_be_exported_as_evidence(
 
     assert json.loads((tmp_path / "events.ndjson").read_bytes().splitlines()[1])["body_text"] == '{"commit": 1}'
     first, *_ = (await verify_export(tmp_path)).problems
-    assert (first.position, first.message) == (2, "Its content does not match its hash.")
+    assert (first.position, first.message) == (2, "The event's content does not match its hash.")
 
 
 async def test_unusual_values_shared_plans_and_approvals_are_exported(recording: Recorder, tmp_path: Path) -> None:

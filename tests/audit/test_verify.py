@@ -222,7 +222,7 @@ def test_problem_names_the_edited_event(log: Log) -> None:
     report = log.verify()
 
     assert [(problem.position, problem.message) for problem in report.problems] == [
-        (5, "Its content does not match its hash.")
+        (5, "The event's content does not match its hash.")
     ]
 
 

@@ -1,7 +1,8 @@
-"""Admission: the checks that a run must pass before its first write.
+"""Run the checks that a plan must pass before its first write. This step is called admission.
 
 The plan files are read once. The same bytes are verified, parsed and applied, so a file that changes later cannot
-affect the run (G1). All failures are reported together (G11). Admission writes nothing, so a dry run uses it as it is.
+affect the run (G1). All failures are reported together (G11). Admission writes nothing, so a dry run can use the same
+checks.
 """
 
 from __future__ import annotations
@@ -46,11 +47,12 @@ class AdmittedPlan:
     """A plan that passed admission, with all that the apply loop needs to send it.
 
     Attributes:
-        observed: The values that the plan's updates replace, if they are partial.
+        observed: The values that the plan's updates replace. Set only if the plan uses partial updates.
         notes: A note for the outcome of each create whose object already exists, by operation id.
         freshness: Checks the destination again during the run.
-        branches: Tells when a merge that blocks the run's writes has ended.
-        agnostic_operations: The ids of the remaining operations that would change the default branch from another.
+        branches: The client used to wait for a merge that blocks the run's writes.
+        agnostic_operations: For a run on a branch, the ids of the remaining operations that would also change the
+            default branch.
     """
 
     artifact: PlanArtifact
@@ -67,14 +69,14 @@ def read_committed_plan(root: Path, commit: PlanCommit) -> RawPlanArtifact:
     """Read each file of the committed plan once.
 
     Raises:
-        RefusalError: The commit does not point to a run directory below ``root``, or that has no readable plan.
+        RefusalError: The commit does not point to a run directory below ``root``, or the plan there is unreadable.
     """
     require_valid_location(commit)
     return read_raw_artifact(resolve_inside(root, commit.artifact))
 
 
 def require_valid_location(commit: PlanCommit) -> None:
-    """Raise ``RefusalError`` unless the commit locates its plan by a path that stays below the artifact root."""
+    """Raise ``RefusalError`` unless the commit's path to its plan stays below the artifact root."""
     if "://" in commit.artifact:
         raise _build_location_error("a URL")
     try:
@@ -95,17 +97,17 @@ def _build_location_error(found: str) -> RefusalError:
 
 @dataclass(frozen=True, slots=True)
 class Admission:
-    """The admission of one run.
+    """Checks whether one run may start.
 
     Attributes:
         bindings: The destination's name, followed by its aliases.
         policy: The policy of the commit, or of the resume command.
         history: What the run has already done.
         destination_policy: The limits and rules that the ledger has recorded for the destination.
-        approved: The run's request, if it has been approved. ``policy`` then cannot relax the checks that it had.
-        is_delivered: Whether the default branch's writer has admitted the plan, and has sent it to this branch. It has
-            then judged the plan's destination and age.
-        server: The destination's servers, up to the one that answers now.
+        approved: The run's request, if it has been approved. ``policy`` then cannot relax the approved checks.
+        is_delivered: Whether the default branch's writer has admitted the plan and sent it to this branch. That writer
+            has already checked the plan's destination and age.
+        server: The history of the servers that have answered at the destination, including the current server.
     """
 
     ledger: Ledger
@@ -158,7 +160,7 @@ class Admission:
         findings += await self._check_staleness(artifact)
 
         writes = self.destination.writes
-        # _check_files has reported a destination of another type. The second test only tells the type checker so.
+        # _check_files has already reported a destination of the wrong type. isinstance() is for the type checker.
         if findings or not isinstance(writes, PlannedWriteDestination):
             raise self._build_refusal(findings)
         if artifact.manifest.lineage:
@@ -268,13 +270,16 @@ class Admission:
         return StalePlanError(
             "Infrahub was replaced or restored after this plan was created.",
             checked="the server at the destination's address",
-            expected="the one that the plan has read",
+            expected="the server that the plan was created for",
             found=changes[-1].reason if changes else f"deployment {self.server.deployment_id}",
             next_action="check that the address leads to the right server, then create a new plan",
         ).findings
 
     async def _check_loss(self, artifact: PlanArtifact) -> Sequence[Finding]:
-        """Refuse a plan from before a loss of events, which may have applied, stopped or rejected it."""
+        """Refuse a plan that predates a loss of events.
+
+        The lost events may have applied, stopped or rejected the plan.
+        """
         accepted_at = await self.ledger.losses.get_accepted_at(self.binding_id)
         created_at = artifact.manifest.created_at
         if accepted_at is None or datetime.fromisoformat(created_at) > accepted_at:
@@ -370,9 +375,9 @@ class Admission:
 def _find_rejected_changes(
     artifact: PlanArtifact, schema: DestinationSchema, rejected: Sequence[HeldItem]
 ) -> list[Finding]:
-    # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). That of a
-    # rename whose row id seemed to be reassigned covers only the identical change by the same id. If the ids are
-    # reassigned once more, the planner asks once more.
+    # A rejection covers the identical change (by fingerprint) and similar changes to the object (by target). The
+    # exception is a rename that was held because its row id seemed to be reassigned. Rejecting that rename covers only
+    # the identical change with the same row id. If the ids are reassigned again, the planner asks again.
     writes = {change.target: change for change in artifact.content.writes}
     by_fingerprint = {}
     forbidden, doubted_renames = split_rejections(rejected)

@@ -1,10 +1,10 @@
-"""What a plan's remaining operations would write, by node id.
+"""Work out which fields of which nodes a plan's remaining operations would change.
 
-If a plan moves ``sw1`` from rack A to rack B, the field ``rack`` of that node gains B and loses A. An object that does
-not exist yet has no node id, so the id of its create stands in for one.
+For example, if a plan moves ``sw1`` from rack A to rack B, the node's ``rack`` field gains B and loses A. The results
+are keyed by node id. An object that does not exist yet has no node id, so the id of its create operation is used.
 
-Nodes are looked up at the destination, because sources identify them by different fields, and the ledger does not know
-about renames and deletes that were made by hand.
+Nodes are looked up in Infrahub rather than in the ledger, for two reasons. Different sources identify a node by
+different fields, and the ledger does not know about manual renames and deletes.
 """
 
 from __future__ import annotations
@@ -81,20 +81,21 @@ class PlanEffects:
         *,
         until: int | None = None,
     ) -> PlanEffects:
-        """Return the effects of the remaining operations, or of those before the ordinal ``until``."""
+        """Return the effects of the remaining operations, stopping before the ordinal ``until`` if it is given."""
         effects = cls(artifact, schema, history)
         await effects._add_operations(artifact.operations[history.done : until], reader)
         return effects
 
     def get_node(self, target: str) -> str:
-        """Return the node id for the id of a create whose node exists. Any other id is returned unchanged."""
+        """Translate a create operation's id to a node id, if the node exists. Return any other id unchanged."""
         return self._history.node_ids.get(target) or self.existing.get(target, target)
 
     async def _add_operations(self, operations: Sequence[PlannedOperation], reader: NodeReader) -> None:
-        """Add the operations in order, so that an identity means what it will mean at that point of the run.
+        """Add the operations in order, so that each identity refers to the node that has it at that point of the run.
 
-        Each step of a batch needs the one before it. Matching the creates tells which node each operation writes. Its
-        links are then resolved, and only afterwards do its nodes become known by the identities that it gives them.
+        Each batch takes three steps, whose order matters. First, creates are matched to existing nodes, which shows the
+        node that each operation writes. Then the links are resolved. Finally, the nodes are registered under their new
+        identities.
         """
         writes = [operation for operation in operations if operation.action != "delete"]
         for _, tier in groupby(writes, key=lambda operation: operation.tier):
@@ -157,7 +158,8 @@ class PlanEffects:
     def _can_change_existing_node(self, operation: PlannedOperation, reference: RelationshipReference) -> bool:
         """Return whether writing a relationship can change an existing node.
 
-        On an existing object, it can if it is sent. On a new one, it can if it takes a peer away from another object.
+        For an existing object, this is true whenever the relationship is sent. For a new object, it is true if the link
+        can take a peer away from another object.
         """
         if operation.target not in self._new_nodes:
             return reference.field in self._list_sent_fields(operation)

@@ -1,12 +1,19 @@
-"""Enforcement of ownership: the check of a plan against what the other sources claim.
+"""Refuse a plan that would overwrite or remove data that belongs to other sources.
 
-Say NetBox owns the MTU of ``sw1 / eth0``, with the value 1500. A plan of another source that sets it to 9000 is
-refused, unless precedence favours that source or the review showed the conflict as forced. So is a plan that removes a
-link or an object which NetBox claims, or clears a value which only it supplied. A plan is judged by what its
-operations would write, and is never trimmed (G1).
+The ledger remembers the objects, values and links that each source has supplied. These records are the source's
+*claims*. Suppose that NetBox owns the MTU of ``sw1 / eth0``, with the value 1500. A plan from a different source is
+refused in these cases:
 
-An attribute has one owner. So has a *single end* of a relationship, such as the site of a device, whose value is the
-node id of its peer. A list of peers has none: each of its links is claimed by itself.
+- The plan sets the MTU to 9000, unless the plan's source has precedence over NetBox or the review showed the overwrite
+  as forced.
+- The plan removes a link or an object that NetBox claims.
+- The plan clears a value that only NetBox has supplied.
+
+The check looks at what the operations would actually write. A plan is accepted or refused as a whole (G1).
+
+Each attribute has one owner. A relationship that links to a single object, such as a device's site, also has one owner.
+This module calls such a relationship a *single end*, and treats the linked node's id as its value. A list of links has
+no owner, because each link in the list is claimed separately.
 """
 
 from __future__ import annotations
@@ -113,7 +120,7 @@ class _Violation(NamedTuple):
 
 
 class _Rules:
-    """The rules for one plan. No method changes anything."""
+    """Evaluates the ownership rules for one plan. The methods have no side effects."""
 
     def __init__(
         self,
@@ -141,7 +148,7 @@ class _Rules:
         return [*refused_claims.values(), *refused_writes, *self._check_blanks(), *self._check_removed_links()]
 
     def check_deletes(self) -> list[Finding]:
-        """Refuse the delete of each object that another source claims or links to, unless it only enriches."""
+        """Refuse to delete an object that another source claims or links to, unless that source only enriches it."""
         if not self._effects.removed:
             return []
         written: set[NodeField] = set()
@@ -159,7 +166,7 @@ class _Rules:
         return findings
 
     def _iter_linking_sources(self, item: RemovedObject, written: Container[NodeField]) -> Iterator[str]:
-        """Yield the sources whose links a delete would silently clear, such as that of a port to its cable."""
+        """Yield the sources whose links a delete would silently clear, such as a port's link to its cable."""
         for deleted, _, peer in iter_links(item):
             state = None if peer.id in self._effects.removed else self._get_ownership(peer.id)
             if state is None or state.kind not in self._schema.kinds:
@@ -172,7 +179,10 @@ class _Rules:
                     yield from sources
 
     def check_existing_creates(self) -> OwnershipResult:
-        """Note each create whose object a source knows, and refuse it if Infrahub would."""
+        """Add a note for each create of an object that a source already knows.
+
+        Refuse creates that Infrahub would reject.
+        """
         findings, notes = [], {}
         for operation_id, node in self._effects.existing.items():
             state = self._get_ownership(node)
@@ -187,7 +197,7 @@ class _Rules:
         return OwnershipResult(findings, notes)
 
     def _iter_written_single_ends(self) -> Iterator[tuple[NodeField, str]]:
-        """Yield each single end that a new link sets, on either of its nodes, with the peer that it gets."""
+        """Yield each single end that a new link sets, on either side of the link, together with its new peer."""
         for written, change in self._effects.links.items():
             for peer in change.added:
                 for end in self._list_ends(written, peer):
@@ -210,16 +220,17 @@ class _Rules:
     # Claims
 
     def _check_claims(self) -> tuple[dict[NodeField, _Violation], set[NodeField]]:
-        """Return the disputed fields that are refused, and those that the plan asks to force and is granted.
+        """Return the disputed fields that are refused, and the disputed fields that the plan may force.
 
-        A claimed field is *disputed* if another source owns it with another value. The first matching line decides:
+        A claimed field is *disputed* if another source owns it with a different value. The first matching rule decides:
 
-        - The owner or its value is not the one that the plan recorded for its review, or it recorded none: refused.
-        - The plan replaces the value as an unconfirmed one, and may not: refused.
-        - The plan does not force the field: the claim stands beside the owner's, as an open conflict.
-        - Precedence or a person's choice favours the owner: refused.
-        - The plan says that a person has chosen its value, and the ledger does not: refused.
-        - Otherwise: granted. Every review shows the field as forced, because it reads the same claims.
+        1. The field is refused if its current owner and value are not what the plan recorded for the review, or if the
+           plan recorded nothing.
+        2. The field is refused if the plan replaces the value as unconfirmed, but is not allowed to.
+        3. If the plan does not force the field, the claim is recorded beside the owner's claim as an open conflict.
+        4. The field is refused if precedence or a person's choice favours the owner.
+        5. The field is refused if the plan says that a person chose the value, but the ledger has no such choice.
+        6. Otherwise, the plan may force the field. Reviews read the same claims, so they show the field as forced.
         """
         refused: dict[NodeField, _Violation] = {}
         granted: set[NodeField] = set()
@@ -251,13 +262,13 @@ class _Rules:
         return status == "chosen" if name in change.chosen else status != "overruled"
 
     def _may_replace(self, state: ObjectOwnership, name: str, value: Any) -> bool:
-        """Return whether a source may replace the owner's value without force. It cannot replace it with the same."""
+        """Return whether the source may replace the owner's value without force. An equal value replaces nothing."""
         if is_blank(value) or same_bytes(value, state.get_value(name)):
             return False
         return state.decide_write(self._source, name, value, self._precedence).may_write
 
     def _find_disputed_values(self, change: ClaimChange, node: str, state: ObjectOwnership) -> dict[str, Any]:
-        """Return the claimed values, by field, that differ from those of a rival or are taken from one."""
+        """Return the claimed values, by field, that conflict with another owner or take the field from that owner."""
         if change.claim is None:
             return {}
         # A claim names a new peer by its create, but that node may exist by now.
@@ -298,7 +309,7 @@ class _Rules:
             yield _build_violation(written, state, rival, value)
 
     def _check_blanks(self) -> Iterator[_Violation]:
-        """Refuse each blank over a value that only other sources have supplied, unless a person has replaced that."""
+        """Refuse to clear a value that only other sources have supplied, unless a manual edit has replaced it."""
         observed = self._artifact.observed or {}
         for written, value in self._effects.values.items():
             state = self._get_ownership(written.node) if is_blank(value) else None
@@ -407,7 +418,8 @@ def _report_field(violation: _Violation, names: Mapping[str, NodeKey], secrets: 
         checked=subject,
         expected=f"{theirs}, as source {rival} claims",
         found=ours,
-        next_action=f"create a new plan; if that is refused too, sync {rival}, set a precedence or release its claims",
+        next_action=f"create a new plan; if that is refused too, sync {rival}, set a precedence "
+        f"or release the claims of {rival}",
     ).findings[0]
 
 
@@ -417,13 +429,14 @@ def _report_delete(name: str, rival: str) -> Finding:
         checked=f"the delete of {name}",
         expected="no claim of another source",
         found=f"a claim of source {rival}",
-        next_action=f"create a new plan; to delete it, first remove it from {rival} or release its claims",
+        next_action=f"create a new plan; to delete the object, first remove it from {rival} "
+        "or release that source's claims",
     ).findings[0]
 
 
 def _report_create(name: str, operation_id: str, origin: str) -> Finding:
     return OwnershipConflictError(
-        f"{name} already exists, so Infrahub would refuse its create in the middle of the run.",
+        f"{name} already exists, so Infrahub would refuse to create it in the middle of the run.",
         checked=f"create {name} ({operation_id})",
         expected="a new object, because this kind has no human-friendly id to match on",
         found=origin,

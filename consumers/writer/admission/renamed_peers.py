@@ -1,10 +1,10 @@
-"""The check that no other source has renamed an object which a plan links to.
+"""Check that no other source has renamed an object that a plan links to.
 
-A plan names a peer by its key, as in "the site of sw1 is ams". If another source has since renamed that site to
-``ams1``, the run would fail halfway. It is refused before its first write instead.
+A plan refers to a linked object by its key, as in "the site of sw1 is ams". If another source has since renamed that
+site to ``ams1``, the run would fail halfway. This check refuses the run before its first write instead.
 
-A key that the plan itself brings about is not checked. If it renames a switch to ``core``, the port ``core / eth0`` is
-that switch's, whichever port had the key before.
+Keys that result from the plan's own changes are not checked. For example, if the plan renames a switch to ``core``,
+then ``core / eth0`` refers to a port of that switch, even if a different port had that key before.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ async def check_renamed_peers(
                 f"The plan refers to {name}, which source '{renamer}' has renamed.",
                 checked=f"the peer {name}",
                 expected="an object with this key",
-                found=f"another key from source {renamer}",
+                found=f"a different key from source {renamer}",
                 next_action="create and review a new plan",
             ).findings
     return findings
@@ -115,7 +115,7 @@ def _list_parents(identity: Any) -> list[NodeKey]:
 
 
 def _find_renamer(state: ObjectOwnership | None, peer: NodeKey) -> str | None:
-    """Return a source that owns a part of the peer's key with another value."""
+    """Return a source that owns one of the peer's key fields and claims a different value for that field."""
     if state is None:
         return None
     _, identity = peer

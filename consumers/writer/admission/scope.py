@@ -1,12 +1,16 @@
-"""The part of a source's scope that only the destination can confirm.
+"""Check against Infrahub that a plan affects only the kinds that its source may write (the source's *scope*).
 
-A plan can be made by hand. It can call an account a tag and name it by its id, or empty a list of peers without saying
-what was in it. So the writer reads each link that could lead to a forbidden kind, and the kind of each claimed node.
-Somebody can add such a link during the run, so the links are read again for each batch. The freshness check would not
-do for this, because the committer can turn it off, and the plan supplies the values that it compares.
+The plan alone cannot prove this, because a plan can be made by hand. For example, a plan could give the id of a user
+account and label the account as a tag. It could also empty a list of links without saying what the list contained. The
+writer therefore reads each relationship that could lead to a forbidden kind. It also reads the real kind of each node
+that the plan claims for its source.
 
-The objects of the operations need no such check: Infrahub refuses the id of another kind, and the check of deletes
-compares each cascade with the real one.
+Somebody can add a link to a forbidden kind during the run, so the relationships are read again for each batch of
+operations. The general check for edits since planning (the freshness check) is not enough here. The committer can turn
+that check off, and its expected values come from the plan.
+
+The objects that the operations write or delete need no extra check. Infrahub refuses an id that belongs to a different
+kind, and the writer already compares each planned delete with what Infrahub would really remove.
 """
 
 from __future__ import annotations
@@ -28,7 +32,7 @@ _Link = tuple[PlannedOperation, RelationshipReference]
 
 
 class ScopeCheck:
-    """Finds what ``Scope.check`` cannot see in a valid plan. The reader's errors propagate.
+    """Finds the scope violations that ``Scope.check`` cannot detect from the plan alone. Reader errors propagate.
 
     Call :meth:`check_remaining` once, and then :meth:`check_next` for each batch. ``history`` tells how far the run is.
 
@@ -87,7 +91,7 @@ def _list_doubtful_links(scope: Scope, operations: Sequence[PlannedOperation]) -
 async def _read_link_uses(
     scope: Scope, links: Sequence[_Link], effects: PlanEffects, lookup: NodeLookup
 ) -> list[KindUse]:
-    """Compare each write with the present peers, and not only the last one, because a run can end between two."""
+    """Compare every write of a link with the current peers. The last write is not enough, as a run can stop early."""
     nodes = await lookup.read(
         (operation.kind, effects.get_node(operation.target), [reference.field]) for operation, reference in links
     )
@@ -123,7 +127,10 @@ def _collect_linked_nodes(links: Sequence[_Link]) -> set[PeerPointer]:
 
 
 def _collect_claimed_nodes(artifact: PlanArtifact) -> set[PeerPointer]:
-    """Return the claimed nodes whose kind no write proves. A claim waits for the write of its node."""
+    """Return the claimed nodes whose kind no write confirms.
+
+    A written node needs no check, because its claim takes effect only after the write has succeeded.
+    """
     creates = {operation.target for operation in artifact.operations if operation.action == "create"}
     claims = [claim for claim in artifact.claims or () if needs_scope(claim) and claim.node not in creates]
     updates = [operation for operation in artifact.operations if operation.action == "update"]
@@ -137,7 +144,7 @@ async def _find_missing(nodes: Collection[PeerPointer], lookup: NodeLookup) -> l
 
 
 async def _find_disguised_claims(scope: Scope, missing: Sequence[PeerPointer], lookup: NodeLookup) -> list[KindUse]:
-    """Look for some nodes among the forbidden kinds. A claim on a node that was deleted does no harm."""
+    """Search the forbidden kinds for the ``missing`` nodes. A claim on a node that was deleted is harmless."""
     for kind in sorted(scope.forbidden):
         if await lookup.read((kind, node.id, ()) for node in missing):
             return [KindUse(kind, f"claims {kind} as another kind")]

@@ -1,11 +1,17 @@
-"""Staleness: whether a plan is still the newest of its source. Admission and the review both ask this.
+"""Check that a plan is still the newest plan of its source. Both the writer and the review use this check.
 
-A plan is stale if another run of the same source had an effect, or its claims were transferred, after it was created.
-Monday's plan from NetBox would otherwise undo Tuesday's. The evidence is the source's revision in the manifest, which
-the plan's checksum covers (G1). For a plan without one, creation times decide.
+Without the check, applying Monday's plan from NetBox could undo Tuesday's plan. A plan is *stale* if either of these
+things happened after the plan was created:
 
-A held plan waits while its source goes on applying its other changes. Once it waits, these do not make it stale: passes
-withdraw what the source no longer asks for, and freshness is checked after the approval.
+- Another run of the same source changed something.
+- Ownership of the source's data was transferred.
+
+The ledger tracks both in a *revision* for each source. A plan records the revision in its manifest, which the plan's
+checksum covers (G1). If a plan has no revision, the creation times of the plans are compared instead.
+
+A plan that waits for approval is an exception, because its source keeps applying other changes in the meantime. Those
+changes do not make the waiting plan stale. Instead, later syncs withdraw any waiting change that the source no longer
+asks for. After the approval, the writer also checks that the affected values have not changed in Infrahub.
 """
 
 from __future__ import annotations
@@ -26,7 +32,10 @@ from ledger.store.sources import SourceQueries
 
 
 async def check_ledger_id(ledger: Ledger, manifest: PlanManifest) -> Sequence[Finding]:
-    """Refuse a plan that was made against another ledger. Its owners are wrong here, so no policy overrides this."""
+    """Refuse a plan that was made against a different ledger.
+
+    Such a plan is based on the wrong ownership records, so no policy overrides this check.
+    """
     if manifest.ledger_id is None:
         return []
     own_id = await ledger.read_id()
@@ -58,9 +67,9 @@ async def check_staleness(
         binding_id: The destination.
         manifest: The plan's manifest.
         source: The source that created the plan.
-        bindings: The names of the destination. A revision says nothing about any other.
-        has_waited: Whether the plan has waited for a decision. Its observed values, if it has them, are then checked
-            in place of its revision.
+        bindings: The destination's name and aliases. A revision is ignored if the plan is for a different destination.
+        has_waited: Whether the plan has waited for a decision. If such a plan has observed values, those values are
+            checked instead of its revision.
     """
     relies_on_freshness = has_waited and await _has_observed_values(ledger.plans, binding_id, manifest)
     planned, planned_binding = manifest.source_revision, manifest.destination_binding
@@ -89,7 +98,7 @@ async def _has_observed_values(plans: PlanQueries, binding_id: int, manifest: Pl
 async def _check_since_start(
     sources: SourceQueries, binding_id: int, run_id: str, source: str
 ) -> StalePlanError | None:
-    """Check an approved plan. Once its run has started, passes no longer withdraw its changes."""
+    """Check that no later run has followed an approved run's start. Passes cannot withdraw changes after the start."""
     later_run = await sources.find_later_run(binding_id, source, run_id)
     if later_run is None:
         return None

@@ -1,7 +1,8 @@
-"""Delivery of an admitted plan through a branch and a Proposed Change (ADR 0042).
+"""Apply a verified plan to a new branch, and open a Proposed Change for that branch (ADR 0042).
 
-The default branch's writer records ``delivery.started``, creates the branch, runs that branch's writer, and opens the
-Proposed Change. Each step first looks whether it was done, so after a crash the next writer simply starts again.
+This process is called *delivery*. The writer of the default branch records ``delivery.started``, creates the branch,
+starts a second writer to apply the plan there, and opens the Proposed Change. Each step is skipped if it has already
+been done, so after a crash the next writer can start again from the beginning.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ CommandExecutor = Callable[[WriterSession, RunCommand, Signals], Awaitable[objec
 
 
 async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
-    """Return whether a run that may start must be delivered.
+    """Return whether an admitted run must go through a Proposed Change.
 
     Raises:
-        RefusalError: It must, but cannot be.
+        RefusalError: The run needs a Proposed Change, but cannot be proposed.
     """
     commit, run = admission.commit, admission.history.run
     needs_proposal = admission.asks_for_proposal and must_be_proposed(artifact.operations, admission.approved)
@@ -68,8 +69,8 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
         raise ProposalOpenError(
             f"Source '{commit.source}' already has an open Proposed Change: {blocker.url}",
             checked=f"the proposals of source {commit.source}",
-            expected="none that is open",
-            found=f"that of run {blocker.run_id}",
+            expected="no open proposal",
+            found=f"the open proposal of run {blocker.run_id}",
             next_action="merge or close it, then sync again or resume this run",
         )
     await _require_unclaimed_deletes(admission, artifact)
@@ -77,7 +78,7 @@ async def check_delivery(admission: Admission, artifact: PlanArtifact) -> bool:
 
 
 async def _require_unclaimed_deletes(admission: Admission, artifact: PlanArtifact) -> None:
-    """Refuse a delete that could be merged after the proposal in which another source claims its object."""
+    """Refuse to delete an object that another source claims in an open proposal, which could be merged first."""
     removed = collect_removed(artifact.operations)
     if not removed:
         return
@@ -88,7 +89,7 @@ async def _require_unclaimed_deletes(admission: Admission, artifact: PlanArtifac
                 f"The plan deletes an object that source '{proposal.source}' claims in {proposal.url}",
                 checked=f"the delete of node {node_id}",
                 expected="no claim in an open proposal",
-                found=f"one in that of run {proposal.run_id}",
+                found=f"a claim in the proposal of run {proposal.run_id}",
                 next_action="merge or close that proposal, then sync again",
             )
 
@@ -105,7 +106,7 @@ def _build_refusal(commit: PlanCommit, cause: str, next_action: str = "create a 
 
 
 class BranchDelivery:
-    """One attempt at a delivery, after ``delivery.started`` is recorded in ``log``, which is the default branch's."""
+    """One attempt at a delivery. ``log`` belongs to the default branch, and already contains ``delivery.started``."""
 
     def __init__(
         self, session: WriterSession, commit: PlanCommit, log: RunLog, control: RunControl, signals: Signals
@@ -149,7 +150,10 @@ class BranchDelivery:
         self._settled_at = read_clock() + self._settings.settle_seconds
 
     async def _create_branch(self) -> None:
-        """Create the branch, unless the plan has been committed to it. A branch that is gone by then stays gone."""
+        """Create the branch, unless the plan has already been committed to it.
+
+        A branch deleted since is not re-created.
+        """
         row = await self._ledger.bindings.get(self._session.binding.with_branch(self._branch))
         if row is not None and await self._ledger.inbox.get_run_commit(row.id, self._commit.run_id) is not None:
             return
@@ -161,7 +165,7 @@ class BranchDelivery:
             self._on_failpoint(Failpoint.AFTER_BRANCH_CREATED)
 
     async def _apply_on_branch(self, execute: CommandExecutor) -> Run:
-        """Have the plan applied on the branch, and return the run there."""
+        """Apply the plan on the branch, and return the run as the branch's log records it."""
         while True:
             try:
                 async with self._session.claim_branch(self._branch) as branch:
@@ -253,9 +257,13 @@ class BranchDelivery:
             raise _build_refusal(self._commit, f"somebody else has created a branch named '{self._branch}'")
 
     async def _create_once(self, find: Callable[[], Awaitable[_T | None]], create: Callable[[], Awaitable[None]]) -> _T:
-        """Return what ``find`` finds, and create it if needed. Only the search tells whether a request has worked."""
+        """Return the result of ``find``, calling ``create`` first if needed.
+
+        Only ``find`` proves that a create worked.
+        """
         failure: ApplyLedgerError = DestinationUnavailableError(
-            f"Infrahub does not list what was created for branch '{self._branch}'.", next_action="try again later"
+            f"Infrahub does not list the new branch '{self._branch}' or its Proposed Change.",
+            next_action="try again later",
         )
         found = await self._find_settled(find)
         for _ in range(_MAX_SENDS):

@@ -1,23 +1,26 @@
-"""Keeping the ledger in step with Infrahub's branches and Proposed Changes.
+"""Keep the ledger up to date with Infrahub's branches and Proposed Changes.
 
-Infrahub can give the name of a deleted branch to a new one, so the ledger knows each as a *life* of that name. A life
-begins with ``branch.opened``, before its first run. It ends with ``branch.closed``, once the branch is merged or
-deleted. Likewise, ``proposal.ended`` follows when a Proposed Change of ours is merged or closed.
+Infrahub can reuse the name of a deleted branch, so the ledger tracks the lifetime of each branch separately
+(``BranchLife``). The event ``branch.opened`` starts a lifetime before the branch's first run. ``branch.closed`` ends
+the lifetime after the branch is merged or deleted. Similarly, ``proposal.ended`` records that one of apply-ledger's
+Proposed Changes was merged or closed.
 
-Infrahub does not tell us about these endings, so planners and writers call :func:`record_endings` before they rely on
-the ledger. Suppose that somebody has merged ``week1``. The call takes the lease of ``main``, or waits for the process
-that holds it. It keeps that lease for three steps:
+Infrahub does not notify apply-ledger of these changes, so planners and writers call :func:`record_endings` before they
+rely on the ledger. Suppose that somebody has merged the branch ``week1``. The function acquires the lease (the
+exclusive right to write) on ``main``, waiting if another process holds it. It then takes three steps:
 
-1. *Finish the log of week1.* End an abandoned run, check the last writes, and reject the waiting plans. Each of these
-   also takes the lease of ``week1``, if it has anything to append.
-2. *Describe the ending.* Read the head of that log, which step 1 may have moved, and ask Infrahub about the merge.
-3. *Append* ``branch.closed`` *to the log of main.* The merge brings along what the log of ``week1`` has up to that
-   head, so this comes last.
+1. *Finish the log of week1.* End any abandoned run, check the writes with unknown outcomes, and reject the waiting
+   plans. Recording any of these also requires the lease on ``week1``.
+2. *Describe the ending.* Read the last event in the log of ``week1``, and ask Infrahub for details of the merge.
+3. *Append* ``branch.closed`` *to the log of main.* This step comes last, because ``main`` inherits the history of
+   ``week1`` only up to the event that step 2 has read.
 
-If the lease of ``week1`` is held, step 1 fails before any life is closed. The call then gives back the lease of
-``main``, waits, and starts again. Proposals end only after branches, and need only the lease of ``main``.
+If another process holds the lease on ``week1``, step 1 fails before any branch is recorded as closed. The function then
+releases the lease on ``main``, waits, and starts again. The endings of Proposed Changes are recorded after the endings
+of branches, and need only the lease on ``main``.
 
-An unaccepted server (``ledger.lifecycle.servers``) has never had our branches, so nothing ends for lack of them.
+If a different Infrahub server appears at the same address, every recorded branch would seem to be deleted. No ending is
+therefore recorded until somebody has accepted the new server (see ``ledger.lifecycle.servers``).
 """
 
 from __future__ import annotations
@@ -61,10 +64,10 @@ _MAX_WAIT_SECONDS = 900.0
 
 
 async def prepare_branch(session: WriterSession, branches: BranchClient, history: RunHistory) -> int | None:
-    """Bring the ledger up to date with the server's branches before a run is admitted, and open a life if needed.
+    """Record changes to the server's branches before a run is admitted, and append ``branch.opened`` if needed.
 
     Returns:
-        The id of the default branch's binding, or None if that is the session's own.
+        The id of the default branch's binding, or None if the session is on the default branch.
 
     Raises:
         RefusalError: The branch has ended, or the run began on an earlier branch of the same name.
@@ -78,7 +81,7 @@ async def prepare_branch(session: WriterSession, branches: BranchClient, history
     require_writable(branch)
     life = _find_life(await ledger.branches.list_open_lives(binding.url), branch)
     _require_same_life(history, branch, life)
-    # This also closes an earlier life of the same name, so that a binding never has two that are open.
+    # This also closes an earlier branch with the same name, so that a binding never has two open lifetimes.
     await record_endings(ledger, branches, session.claim_branch, own_branch_id=branch.id)
     base_id = await ledger.bindings.register(binding.with_branch(branch.base))
     if life is None:
@@ -110,13 +113,16 @@ def require_writable(branch: Branch) -> None:
 
 
 async def _require_no_open_life(session: WriterSession, branch: Branch) -> None:
-    """Refuse a branch whose namesake is still open, which it is only while the server is unaccepted."""
+    """Refuse a branch if the ledger has an open branch with the same name.
+
+    This happens only on an unaccepted server.
+    """
     lives = await session.ledger.branches.list_open_lives(session.binding.url)
     if any(life.binding_id == session.binding_id for life in lives):
         raise RefusalError(
             f"Another Infrahub answers at this address, and its branch '{branch.name}' is not the one in the ledger.",
             checked="the server of the branch",
-            expected="the server on which it was opened",
+            expected="the server on which the branch was first used",
             found="another server",
             next_action=f"correct the address or, to accept this server, first sync to '{branch.base}' or a new branch",
             remedy=Remedy.REPLAN,
@@ -132,7 +138,7 @@ def _require_same_life(history: RunHistory, branch: Branch, life: BranchLife | N
         raise RefusalError(
             f"Run {history.run_id} belongs to an earlier branch named '{branch.name}', which was deleted.",
             checked="the id of the branch",
-            expected="that of the branch on which the run began",
+            expected="the id of the branch on which the run began",
             found=branch.id,
             next_action="create a new plan",
             remedy=Remedy.REPLAN,
@@ -152,7 +158,7 @@ def _find_beginning(history: RunHistory) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class _Ending:
-    """Something that has ended in Infrahub, and is still open in the ledger.
+    """A branch or proposal that has ended in Infrahub, but is still open in the ledger.
 
     Attributes:
         branch: The name to show while waiting.
@@ -185,9 +191,9 @@ async def record_endings(
     Args:
         ledger: The ledger.
         branches: A client for any branch of the server.
-        claim: Takes the lease of one of its branches. Without it, this waits for a worker to do the recording.
+        claim: Acquires the lease on a branch. If None, this function waits for a worker to record the endings.
         own_branch_id: The branch that the caller is about to write to. It is skipped, and so are all proposals.
-        on_wait: Receives the name of the branch when this first has to wait.
+        on_wait: Called with the branch's name the first time that this function has to wait.
 
     Raises:
         UnavailableError: A merge did not finish, or a lease was not released, in time.
@@ -202,7 +208,7 @@ async def record_endings(
             continue  # That ending is closed in the ledger, so the next search finds another or none.
         if read_clock() > deadline:
             raise UnavailableError(
-                f"The end of branch '{ending.branch}' is not recorded yet.",
+                f"The merge, deletion or closed proposal of branch '{ending.branch}' is not recorded yet.",
                 next_action="try again when Infrahub has finished merging and `apply-ledger runs` shows no open run",
             )
         if on_wait is not None and is_first_wait:
@@ -212,9 +218,9 @@ async def record_endings(
 
 
 async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_id: str | None) -> _Ending | None:
-    """Return the ending of all branches that have ended, or else that of one proposal."""
-    # Infrahub cancels the Proposed Change of a branch that is merged without it, which looks like a rejection. So a
-    # proposal's state counts only if no branch turns out to have an unrecorded ending after that state was read.
+    """Return one ending that covers all ended branches or, if no branch has ended, the ending of one proposal."""
+    # If a branch is merged directly, Infrahub cancels its Proposed Change, which looks like a rejection. Proposals are
+    # therefore read first, and their state is used only if no branch has an unrecorded ending afterwards.
     proposal_ending = None
     if own_branch_id is None:
         proposal_ending = await _find_proposal_ending(ledger, branches)
@@ -226,7 +232,7 @@ async def _find_next_ending(ledger: Ledger, branches: BranchClient, own_branch_i
 
 
 async def is_server_unaccepted(servers: ServerQueries, branches: BranchClient) -> bool:
-    """Return whether another server answers than the one that the ledger knows, and nobody has accepted it yet."""
+    """Return whether the server differs from the recorded server, and nobody has accepted the change yet."""
     return await servers.is_unaccepted(branches.binding.url, await branches.read_deployment_id())
 
 
@@ -237,7 +243,7 @@ async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:
     try:
         async with claim(ending.base) as session:  # This records no policy, so the writer's settings do not matter.
             await ending.record(session)
-    except LeaseHeldError:  # That of the default branch, or of a branch that has ended.
+    except LeaseHeldError:  # The lease on the default branch, or on a branch that has ended.
         return False
     return True
 
@@ -246,7 +252,7 @@ async def _try_recording(ending: _Ending, claim: BranchClaimer | None) -> bool:
 
 
 async def _find_branch_ending(ledger: Ledger, branches: BranchClient, own_branch_id: str | None) -> _Ending | None:
-    """Return one ending for all lives that are over or being merged, because they are closed in the order of merges."""
+    """Return one ending for all branches that have ended or are merging, so that they can be closed in merge order."""
     lives = await ledger.branches.list_open_lives(branches.binding.url)
     if not lives:
         return None
@@ -273,7 +279,9 @@ async def _find_branch_ending(ledger: Ledger, branches: BranchClient, own_branch
 
 
 async def record_deletion(session: WriterSession, branches: BranchClient, branch: Branch) -> None:
-    """Close the life of a branch that the default branch's writer has just deleted. ``branch`` is as it was before.
+    """Record that the default branch's writer has just deleted a branch.
+
+    ``branch`` is its state before the deletion.
 
     Raises:
         LeaseHeldError: Another process is still writing to the branch. :func:`record_endings` closes it later.
@@ -286,12 +294,12 @@ async def record_deletion(session: WriterSession, branches: BranchClient, branch
 async def _close_lives(
     session: WriterSession, branches: BranchClient, lives: Sequence[BranchLife], listed: Mapping[str, Branch]
 ) -> None:
-    """Append ``branch.closed`` for each life, in the order of the merges.
+    """Append ``branch.closed`` for each of ``lives``, in the order of the merges.
 
-    ``session`` is the default branch's. ``listed`` has the branches that Infrahub still knows, by id.
+    ``session`` belongs to the default branch. ``listed`` has the branches that Infrahub still knows, by id.
 
     Raises:
-        LeaseHeldError: Another process holds the lease of one of the branches. No life has been closed.
+        LeaseHeldError: Another process holds the lease on one of the branches. No branch has been recorded as closed.
     """
     for life in lives:
         await _finish_log(session, life)
@@ -334,14 +342,14 @@ async def _has_running_run(ledger: Ledger, life: BranchLife) -> bool:
 
 
 async def _check_last_writes(session: WriterSession, life: BranchLife) -> None:
-    """Make the checks that are left on a branch, because a merge brings along only what its log has by then."""
+    """Check a branch's writes with unknown outcomes now, because a merge includes only the events recorded so far."""
     if await session.ledger.events.list_unchecked_writes(life.binding_id):
         async with session.claim_branch(life.branch) as branch_session:
             await check_leftover_writes(branch_session)
 
 
 async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> None:
-    """End the requests that no approval could apply any more. A rejection binds only this life."""
+    """Reject the plans that wait on an ended branch. The rejections do not affect a later branch with the same name."""
     pending = await session.ledger.approvals.list_pending(life.binding_id)
     waiting = [approval for approval in pending if approval.state == "waiting"]
     if not waiting:
@@ -362,7 +370,7 @@ async def _reject_waiting_plans(session: WriterSession, life: BranchLife) -> Non
 async def _describe_closings(
     session: WriterSession, branches: BranchClient, lives: Sequence[BranchLife], listed: Mapping[str, Branch]
 ) -> list[BranchClosed]:
-    """Return ``branch.closed`` for those of some lives that are still open, in the order of the merges."""
+    """Return ``branch.closed`` for each of ``lives`` that is still open, in the order of the merges."""
     # List the lives again: their heads may have moved, and the previous holder of the lease may have closed them.
     branch_ids = {life.branch_id for life in lives}
     closings = []
@@ -404,7 +412,7 @@ async def _record_closings(session: WriterSession, closings: Sequence[BranchClos
 
 
 async def _record_late_merge(session: WriterSession, branch_name: str) -> None:
-    """Record a proposal as merged if a person has merged its branch after it was closed."""
+    """Record a closed proposal as merged if a person has merged its branch anyway."""
     run_id = branch_name.removeprefix(BRANCH_PREFIX)
     for proposal in await session.ledger.proposals.read(session.binding_id, [run_id]):
         is_its_branch = proposal.branch == branch_name and not proposal.is_branch_removed
@@ -437,7 +445,7 @@ async def _find_proposal_ending(ledger: Ledger, branches: BranchClient) -> _Endi
         closed_by = None
         if change is not None and change.state == "closed":
             closed_by = change.updated_by
-        # A person who closes or deletes one of the two leaves the other behind. A restore leaves neither.
+        # A person removes either the Proposed Change or the branch, and the other remains. A restore loses both.
         is_lost = change is None and was_branch_merged is False
         record = partial(
             _end_proposal, run_id=proposal.run_id, is_merged=is_merged, is_lost=is_lost, closed_by=closed_by
@@ -449,7 +457,10 @@ async def _find_proposal_ending(ledger: Ledger, branches: BranchClient) -> _Endi
 async def _end_proposal(
     session: WriterSession, *, run_id: str, is_merged: bool, is_lost: bool, closed_by: str | None
 ) -> None:
-    """Record a merge, a withdrawal or loss, or a person's closing as a rejection. ``session`` is the base's."""
+    """Record a proposal as merged, withdrawn or rejected. ``session`` belongs to the default branch.
+
+    A lost proposal counts as withdrawn. A proposal that a person has closed counts as rejected.
+    """
     log = await session.open_log(run_id)
     run = log.history.run
     if run.proposal is None or not run.proposal.is_open:

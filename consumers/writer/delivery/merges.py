@@ -1,8 +1,9 @@
-"""Finding out whether a branch that has ended was merged, or only deleted.
+"""Find out whether a branch was merged, or was deleted without a merge.
 
-Infrahub shows the status ``MERGED`` only while the branch exists. For one that is gone, the evidence is an event of the
-merge, a Proposed Change that we opened, or else the data: if the default branch has the device that only ``week1``
-created, then ``week1`` was merged.
+Infrahub shows the status ``MERGED`` only while the branch exists. For a deleted branch, this module looks for a merge
+event in Infrahub, and then for a merged Proposed Change that apply-ledger opened. As a last resort, it compares the
+data. For example, if a device was created only on ``week1`` and now exists on the default branch, then ``week1`` was
+merged.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from ledger.plan.canonical import same_bytes
 from ledger.store.branches import BranchLife
 
 _MAX_SOLE_WRITES = 1000
-"""How many nodes and values of a deleted branch are looked for on the default branch."""
+"""The maximum number of a deleted branch's nodes and values to look for on the default branch."""
 
 _MERGE_WITHOUT_DETAILS = Merge(at=None, by=None, proposal_id=None)
 
@@ -31,7 +32,7 @@ async def find_merge(
 ) -> Merge | None:
     """Return what is known about the merge of a branch that has ended, or None if it was not merged.
 
-    ``session`` is the default branch's. ``branch`` is None if Infrahub no longer has it.
+    ``session`` belongs to the default branch. ``branch`` is None if the branch has been deleted.
     """
     merge = await branches.find_merge(life.branch, life.branched_from)
     if merge is not None:
@@ -45,7 +46,7 @@ async def find_merge(
 
 
 async def _find_merged_proposal(branches: BranchClient, life: BranchLife) -> Merge | None:
-    """Return the merge that one of our Proposed Changes shows. It outlasts its branch and Infrahub's events."""
+    """Return the merge recorded in one of our Proposed Changes, which outlast their branches and Infrahub's events."""
     if not life.branch.startswith(BRANCH_PREFIX):  # Any other name may have belonged to an earlier branch.
         return None
     for change in await branches.list_proposed_changes([life.branch]):
@@ -55,7 +56,7 @@ async def _find_merged_proposal(branches: BranchClient, life: BranchLife) -> Mer
 
 
 async def _has_reached_default_branch(session: WriterSession, life: BranchLife) -> bool:
-    """Return whether the default branch has a node, a value or a link that only this life wrote."""
+    """Return whether the default branch has a node, a value or a link that only this branch wrote."""
     await session.ledger.projections.update(life.binding_id)
     values_by_field: dict[tuple[str, str | None], dict[str, Any]] = defaultdict(dict)
     for write in await session.ledger.branches.list_sole_writes(life, _MAX_SOLE_WRITES):
@@ -71,7 +72,9 @@ async def _has_reached_default_branch(session: WriterSession, life: BranchLife) 
 async def _has_any_value(
     destination: OpenDestination, kind_name: str, field: str | None, values: Mapping[str, Any]
 ) -> bool:
-    """Return whether a node has its value from ``values`` or, without a ``field``, whether one of the nodes exists.
+    """Return whether any node has the value that ``values`` gives for its id.
+
+    If ``field`` is None, return whether any of the nodes exists.
 
     A branch-agnostic write does not count, because it reaches the default branch without a merge.
     """

@@ -1,4 +1,7 @@
-"""What the default branch's writer does to a proposal later: withdraw it, and remove its branch. It never merges."""
+"""Withdraw the Proposed Changes that apply-ledger has opened, and delete their branches when they expire.
+
+The writer of the default branch does this work. The writer never merges a Proposed Change.
+"""
 
 from __future__ import annotations
 
@@ -26,15 +29,15 @@ from ledger.store.ledger import Ledger
 _log = structlog.get_logger(__name__)
 
 _MAX_FAILED_REMOVALS = 10
-"""Without the permission to delete, every run would otherwise try every branch that has ever expired."""
+"""Without this limit, a token that may not delete branches would make every run retry every expired branch."""
 
 
 async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, source: str) -> None:
     """Close the source's open proposal if ``manifest.withdraws`` names it. Retrying is safe.
 
     Raises:
-        StalePlanError: A person has merged it first.
-        DestinationUnavailableError: It is still open, or is being merged.
+        StalePlanError: A person has already merged the proposal.
+        DestinationUnavailableError: The proposal is still open, or is being merged.
     """
     if not manifest.withdraws:
         return
@@ -42,7 +45,7 @@ async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, 
     if proposal is None or proposal.run_id not in manifest.withdraws:
         return
     if (await session.read_history(proposal.run_id)).run.reverts is not None:
-        return  # A pass says nothing about a revert.
+        return  # A pass never withdraws a revert.
 
     changes = format_count(len(manifest.withdraws[proposal.run_id]), "change")
     reason = f"Run {manifest.run_id} of source {source} drops or replaces {changes} of this proposal."
@@ -50,9 +53,10 @@ async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, 
 
 
 async def withdraw_rival_proposals(session: WriterSession, artifact: PlanArtifact, source: str) -> None:
-    """Close the proposals of other sources that delete an object which a plan claims, because a merge asks nobody.
+    """Close other sources' proposals that would delete an object which this plan claims.
 
-    Their sources propose the other changes again. This raises the errors of :func:`withdraw_own_proposal`.
+    This is necessary because a merge in Infrahub does not check ownership. The affected sources propose their remaining
+    changes again. Raises the same errors as :func:`withdraw_own_proposal`.
     """
     for proposal in await session.ledger.proposals.list_rivals(session.binding_id, source):
         rival = await session.ledger.plans.read(session.binding_id, proposal.run_id)
@@ -90,7 +94,7 @@ async def _withdraw(session: WriterSession, proposal: Proposal, withdrawal: Prop
 async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days: float) -> list[Proposal]:
     """Return the proposals whose branches are due for removal.
 
-    A delivery that did not complete also expires with the next one of its source. Otherwise a write that keeps failing
+    An incomplete delivery also expires when its source starts the next delivery. Otherwise a write that keeps failing
     would leave a branch behind for each attempt.
     """
     proposals = await ledger.proposals.list_expiring(binding_id, retention_days)
@@ -106,7 +110,7 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
 
 
 async def remove_expired_branches(session: WriterSession) -> None:
-    """Delete the branches of expired proposals. One that cannot be deleted is left for the next call."""
+    """Delete the branches of expired proposals. A branch that cannot be deleted is left for the next call."""
     retention_days = session.keeper.settings.retention_days
     failures = 0
     for proposal in await list_expired_proposals(session.ledger, session.binding_id, retention_days):

@@ -1,5 +1,6 @@
-"""What follows an unknown outcome (ADR 0046).
+"""Recover from a write whose outcome is unknown, for example because the response was lost (ADR 0046).
 
-``checks`` decides when the write is checked and records the answer, which ``comparison`` finds. ``outages`` then lets a
-worker continue the run.
+- ``checks`` decides when to read the object from Infrahub, and records the result.
+- ``comparison`` compares the object with the plan to see whether the write took effect.
+- ``outages`` lets a worker resume a run that an outage interrupted.
 """

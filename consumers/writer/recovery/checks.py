@@ -1,7 +1,11 @@
-"""The check of each write whose outcome is unknown: wait for the settle period, read, and append ``write.observed``.
+"""Check whether the writes with unknown outcomes took effect.
 
-The log itself says which checks are left, so any writer can make them. None admits a plan or retries an operation
-before it has. A check therefore never takes a later write of the ledger for the effect of an earlier one.
+The writer first waits for a *settle period*, because Infrahub may still be processing the write. The writer then reads
+the object, and records the result as a ``write.observed`` event.
+
+The log shows which writes are still unchecked, so any writer can check them. Every writer completes these checks before
+it accepts a plan or retries an operation. A check therefore never confuses the uncertain write with a later write by
+apply-ledger.
 """
 
 from __future__ import annotations
@@ -32,23 +36,24 @@ _SERVER_WIDE_CAUSES = frozenset(
         ResponseCause.BRANCH_UNAVAILABLE,
     }
 )
-"""Failures of a read that leave the check for later. One that is about the object would block the binding for ever."""
+"""Read failures that postpone a check. Postponing for a failure of one object would block the binding for ever."""
 
 
 async def check_writes(
     session: WriterSession, control: RunControl, open_log: RunLog | None = None, open_plan: PlanArtifact | None = None
 ) -> None:
-    """Check the binding's unchecked writes, oldest first. Without any, this neither waits nor sends a request.
+    """Check the binding's unchecked writes, oldest first. If there are none, return without waiting for Infrahub.
 
     Args:
         session: The writer.
         control: Ends the wait or the read on request.
-        open_log: The log of the run that the caller executes, which must learn of a check of its own write.
+        open_log: The log of the run that the caller is executing. Checks of that run's writes are added to this log.
         open_plan: The plan of that run, if the caller has read it.
 
     Raises:
         StopRequested, ShutdownRequested: The check is left for the next writer.
-        DestinationReadError, LeaseExpiringError: Likewise, as during an outage or with an invalid token.
+        DestinationReadError, LeaseExpiringError: The read failed, for example during an outage or with an invalid
+            token. The check is left for the next writer.
     """
     for write in await session.ledger.events.list_unchecked_writes(session.binding_id):
         if open_log is not None and open_log.history.run_id == write.run_id:
@@ -74,7 +79,7 @@ async def check_leftover_writes(session: WriterSession, shutdown: asyncio.Event 
 
 
 def _judge_from_log(write: UncheckedWrite) -> WriteObserved | None:
-    """Return the answer if the object can say nothing about this write, because any change in it has another cause."""
+    """Return the check's result if reading the object would prove nothing about this write, and otherwise None."""
     if not write.sent:
         return WriteObserved(outcome_position=write.position, effect="not_seen", reason="the request was never sent")
     if write.is_overtaken:  # The claims of its plan must not replace newer ones either.

@@ -1,9 +1,11 @@
-"""The comparison of an object with what an unconfirmed operation was to make of it.
+"""Compare an object in Infrahub with the plan, to find out whether an unconfirmed write took effect.
 
-Say the response to an update of an MTU from 1500 to 9000 was lost. If the MTU is now 9000, the effect is *seen*. If it
-is 1500, it is *not seen*. If it is 1400, somebody has edited it before or after the write, and the effect is *unclear*.
+Suppose that an update changes an MTU from 1500 to 9000, and the response is lost. If the MTU is now 9000, the effect is
+*seen*. If the MTU is 1500, the effect is *not seen*. If the MTU is 1400, somebody has edited it before or after the
+write, and the effect is *unclear*.
 
-Values are read and compared as for freshness. A reason never quotes one, because every role can read it.
+Values are read and compared in the same way as in ``admission.freshness``. The recorded explanation never quotes a
+value, because every database role can read the explanation.
 """
 
 from __future__ import annotations
@@ -33,7 +35,7 @@ from ledger.plan.validate import find_unsent_nulls
 
 
 class WriteComparison:
-    """Compares one write of a plan with a destination that was opened for its run."""
+    """Compares one planned write with the destination. The destination must have been opened for the write's run."""
 
     def __init__(
         self,
@@ -54,7 +56,7 @@ class WriteComparison:
         self._lookup = self._observations.create_lookup(destination.reader, destination.schema, history)
 
     async def observe(self) -> WriteObserved:
-        """Read the object, and return what it shows. The reader's errors propagate."""
+        """Read the object, and return whether it shows the write's effect. Errors from the reader propagate."""
         if any(self._schema.node(kind) is None for kind in self._operation.affected_kinds):
             return self._report("unclear", "the kind is no longer in the schema")
         match self._operation.action:

@@ -1,6 +1,7 @@
-"""Continuing the runs that only an outage has interrupted.
+"""Automatically resume the runs that were interrupted only by an outage.
 
-The worker submits an ordinary resume command, so the run passes admission again, under the policy that it had.
+The worker submits an ordinary resume command. The run therefore goes through all the usual checks again, and keeps its
+previous options.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from ledger.store.ledger import Ledger
 MAX_CONTINUATIONS = 3
 
 MAX_AGE = timedelta(days=1)
-"""Nobody expects a run that ended longer ago to start writing again, as it otherwise would after an upgrade."""
+"""Older runs are not resumed. Otherwise they could unexpectedly start writing again, for example after an upgrade."""
 
 
 class OutageRecovery:

@@ -1,5 +1,9 @@
-"""Freshness: the check that the destination is still as the plan observed it (ADR 0008).
+"""Check that the data which a plan changes has not been edited in Infrahub since planning (ADR 0008).
 
-``monitor`` decides when to check. ``writes`` compares the creates and updates with the destination, and ``deletes`` the
-deletes. ``names`` is for an approver: it finds objects that have another name than the review shows.
+A plan that passes this check is called *fresh*.
+
+- ``monitor`` decides when to check.
+- ``writes`` checks the creates and updates.
+- ``deletes`` checks the deletes.
+- ``names`` finds objects whose name in Infrahub differs from the name in the plan, so that an approver can be warned.
 """

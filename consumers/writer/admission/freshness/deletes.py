@@ -1,12 +1,15 @@
-"""The freshness of deletes: each must still remove what was reviewed, and unlink nothing else (ADR 0030).
+"""Check that each delete would still remove exactly the objects and links that were reviewed (ADR 0030).
 
-A plan lists everything that a delete removes, its *cascade*, with values and links. Say it deletes the device ``sw1``
-with the interface ``eth0``. The plan is stale if ``sw1`` has since gained ``eth1``, if ``eth0`` has a new description,
-or if a cable now refers to ``eth0``. Links that the plan itself drops, by an update or another delete, do not count.
-Neither does an artifact of ``sw1`` that is new, rendered again or gone.
+A plan lists every object that a delete removes, including the object's values and links. This list is the *cascade*.
+Suppose that a plan deletes the device ``sw1`` with its interface ``eth0``. The plan is refused as stale if ``sw1`` has
+since gained ``eth1``, if ``eth0`` has a new description, or if a cable now refers to ``eth0``.
 
-The *graph* is the destination as it is now. Its ``links`` decide what a delete would remove and unlink, and a check may
-take some out to look ahead. Its ``objects`` stay as they were read, and are compared with the reviewed ones.
+The check ignores links that the plan itself removes with an update or another delete. It also ignores Infrahub
+artifacts, such as the rendered configuration of ``sw1``, which may appear, change or disappear.
+
+In this module, the *graph* is the current state of the affected objects in Infrahub. ``graph.links`` determines what a
+delete would remove and unlink. A check may remove links from the graph to simulate the plan's earlier operations.
+``graph.objects`` is never modified, and is compared with the reviewed objects.
 """
 
 from __future__ import annotations
@@ -43,7 +46,8 @@ class DeleteCheck:
         self._last_link_writes: dict[tuple[PeerPointer, str], str] = {}
         """The id of the last operation that writes each relationship, by node and field.
 
-        The node includes its kind, because a write that gives it another kind will fail and leave the link in place.
+        The key includes the node's kind, because a write that states the wrong kind will fail and leave the link in
+        place.
         """
         for operation in artifact.operations:
             for reference in operation.relationships or ():
@@ -51,11 +55,11 @@ class DeleteCheck:
                 self._last_link_writes[node, reference.field] = operation.operation_id
 
     async def check_remaining(self) -> list[Finding]:
-        """Return the findings for all remaining deletes, looking ahead to the links that will be gone by then."""
+        """Return the findings for all remaining deletes, ignoring links that the plan will have removed by then."""
         remaining = self._artifact.operations[self._history.done :]
         deletes = [operation for operation in remaining if operation.is_executed_delete]
         graph = await self._read(deletes)
-        for links in list(graph.links.values()):  # Assume that updates drop the links that are in a delete's way.
+        for links in list(graph.links.values()):  # Assume that updates drop the links that block a delete.
             graph.remove_links([link for link in links if self._will_be_rewritten(link)])
         findings = await self._check_vanished(deletes, graph)
         for operation in deletes:
@@ -79,16 +83,16 @@ class DeleteCheck:
         return await read_graph(self._reader, self._schema, members)
 
     async def _check_vanished(self, deletes: Sequence[PlannedOperation], graph: DeleteGraph) -> list[Finding]:
-        """Confirm that the derived objects that were not found are gone.
+        """Confirm that the missing derived objects, such as artifacts, do not exist under a different kind.
 
-        A plan could otherwise call any node an artifact, and so have the ledger record it as deleted.
+        Otherwise a plan could label any node as an artifact, and the ledger would record that node as deleted.
         """
         derived_ids = {node_id for operation in deletes for node_id in find_derived(operation.cascade or ())}
         vanished = sorted(derived_ids - graph.objects.keys())
         if not vanished:
             return []
         schema = self._schema
-        # To read an administrative kind can take a permission that the writer lacks.
+        # Reading an administrative kind can require a permission that the writer lacks.
         kinds = [kind for kind in schema.kinds if schema.node(kind) and not is_administrative(kind, schema)]
         counts = await self._reader.counts(kinds)
         used_kinds = [kind for kind in kinds if counts[kind]]
@@ -141,14 +145,15 @@ class DeleteCheck:
                 if not changes:  # Otherwise the changes above already name these links, and more clearly.
                     yield from self._compare_links(reviewed, current)
 
-    # Which objects go
+    # The objects that a delete removes
 
     def _list_cascade_changes(self, operation: PlannedOperation, graph: DeleteGraph, cascade: list[str]) -> list[str]:
         """Describe how the objects that the delete would remove now, ``cascade``, differ from the reviewed ones."""
         members = set(cascade)
         reviewed = {removed.id: removed for removed in operation.cascade or ()}
         listed_as_derived = find_derived(operation.cascade or ())
-        # Only the destination can say what is derived. All else must be listed as an ordinary object, within the scope.
+        # Only the destination can say which objects are derived. The plan must list every other object as an ordinary
+        # object, so that the source's scope applies to it.
         added = set(graph.omit_derived(cascade)) - (reviewed.keys() - listed_as_derived)
         changes = [f"that it also removes {graph.get_label(node_id)}" for node_id in sorted(added)]
         vanished = {node_id for node_id in listed_as_derived if node_id not in graph.objects}
@@ -163,7 +168,7 @@ class DeleteCheck:
         return changes
 
     def _is_planned_loss(self, link: Link, reviewed_peer: RemovedObject | None) -> bool:
-        """Return whether the plan means an object, the link's holder, to lose its reference to a deleted peer."""
+        """Return whether the plan intends ``link.holder`` to lose its reference to a deleted peer."""
         if link.holder.id in self._removed:
             return True
         if (link.holder, link.field) in self._last_link_writes:
@@ -179,12 +184,12 @@ class DeleteCheck:
         operation_id = self._last_link_writes.get((link.holder, link.field))
         return operation_id is not None and not self._history.has_success(operation_id)
 
-    # What each of them holds
+    # The values and links of the removed objects
 
     def _compare_values(self, reviewed: RemovedObject, current: RemovedObject) -> Iterator[Finding]:
         # The plan says which secrets it has left out, but it cannot exempt any other attribute from the comparison.
         current = current.omit_values(find_omissible_secrets(self._schema, current).intersection(reviewed.secrets))
-        # Of a password, only the fact that it is set is known. A plan with its value is not valid (G12).
+        # The plan records only whether a password is set. A plan that contains the password is invalid (G12).
         before = reviewed.values | dict.fromkeys(reviewed.secrets, "a password")
         now = current.values | dict.fromkeys(current.secrets, "a password")
         attributes = self._schema.kinds[current.kind].attributes

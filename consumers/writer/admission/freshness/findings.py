@@ -1,4 +1,4 @@
-"""The findings of a stale plan."""
+"""Build the error reports for objects that have changed or disappeared since planning."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ def report_stale(message: str, *, checked: str, expected: str, found: str) -> Fi
 
 
 def report_missing(label: str, node_id: str | None) -> Finding:
-    """Return the finding for an object that the plan updates or deletes, and that is gone."""
+    """Return the finding for an object that the plan updates or deletes, but that no longer exists."""
     message = f"{label} has been deleted since planning."
     return report_stale(message, checked=label, expected=f"node {node_id}", found="no such node")

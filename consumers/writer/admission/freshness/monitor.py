@@ -1,9 +1,11 @@
-"""When a run's freshness is checked.
+"""Schedule the freshness checks, which detect edits that were made in Infrahub after planning.
 
-The whole plan is checked before the first write. A long run would outlast that check, so each batch of operations is
-checked again when the run reaches it, and each delete just before it is sent. In a plan of 1,000 updates, operations
-200 to 399 are read again once operation 199 is applied. Links that can leave the source's scope are read again with
-each batch too, even if freshness is not checked.
+The whole plan is checked before the first write. During a long run, that result goes out of date. Each batch of
+operations is therefore checked again when the run reaches the batch, and each delete is checked just before it is sent.
+For example, in a plan of 1,000 updates, operations 200 to 399 are checked again after operation 199 is applied.
+
+A source may write only certain kinds of objects (its *scope*). Relationships that could lead to any other kind are also
+read again for each batch, even if freshness checks are turned off.
 """
 
 from __future__ import annotations
@@ -32,14 +34,17 @@ MAX_AGE = 30.0
 
 
 class FreshnessMonitor:
-    """Checks one run: first with :meth:`check_plan`, and then with the other methods. The reader's errors propagate.
+    """Checks the freshness of one run. Call :meth:`check_plan` first. Errors from the reader propagate.
 
     Attributes:
         result: The mode in force and the result of the last check, or None before the first.
     """
 
     def __init__(self, history: RunHistory, *, batch_size: int = 1) -> None:
-        """Watch the run that keeps ``history`` up to date. A check during the run covers ``batch_size`` operations."""
+        """Monitor the run whose progress is in ``history``.
+
+        Each check during the run covers ``batch_size`` operations.
+        """
         self.result: Freshness | None = None
         self._history = history
         self._batch_size = batch_size
@@ -86,7 +91,7 @@ class FreshnessMonitor:
         return findings
 
     async def check_statements(self, artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader) -> None:
-        """Compare the old values and the names of a plan that has passed :meth:`check_plan` and is about to run."""
+        """Compare a plan's old values and names with the destination, after :meth:`check_plan` and before the run."""
         operations = list(artifact.operations[self._history.done :])
         if self._mode == "none":
             operations = [operation for operation in operations if operation.is_executed_delete]
@@ -97,7 +102,7 @@ class FreshnessMonitor:
         return self._statements.get_result(operation)
 
     def watch_scope(self, check: Callable[[int], Awaitable[list[Finding]]]) -> None:
-        """Call a check of the scope with the size of each batch, in every mode."""
+        """Register a scope check to run before each batch, in every mode. ``check`` receives the batch size."""
         self._check_scope = check
 
     def is_due(self, ordinal: int) -> bool:
@@ -129,20 +134,20 @@ class FreshnessMonitor:
         return findings
 
     def get_unchanged_fields(self, operation: PlannedOperation) -> list[str]:
-        """Return the fields that had an update's values before the run began. There are none in mode ``none``."""
+        """Return the fields that already had an update's values before the run began. Empty in mode ``none``."""
         return [] if self._writes is None else self._writes.get_unchanged_fields(operation)
 
     def was_found(self, create: PlannedOperation, node_id: str) -> bool:
-        """Return whether somebody else had made the node of a create. Mode ``none`` cannot tell."""
+        """Return whether somebody else had already created a create's node. Always False in mode ``none``."""
         return self._writes is not None and self._writes.was_found(create, node_id)
 
     def _start_batch(self, start: int, size: int) -> None:
-        """Start a batch before it is read, because what is read first ages while the check goes on."""
+        """Start timing a batch. Call this before reading, because the first results age while the rest are read."""
         self._batch = range(start, start + size)
         self._batch_read_at = time.monotonic()
 
     def _choose_batch_size(self, start: int) -> int:
-        """Return no more operations than the run, at its current rate, will send before the check expires."""
+        """Return a batch size that the run, at its current rate, can send before the check expires."""
         sent = start - self._batch.start
         seconds = time.monotonic() - self._batch_read_at
         if not sent or seconds <= 0:

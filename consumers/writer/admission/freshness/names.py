@@ -1,7 +1,7 @@
-"""The search for objects that a review shows under a wrong name.
+"""Find the objects that a plan shows under the wrong name.
 
-A write addresses its node by id, but a review shows a name. A hand-made plan could show an update of the device
-``lab-1`` and carry the id of ``core-1``, so a request for approval warns about such objects.
+A write addresses a node by its id, but a reviewer sees the node's name. A hand-made plan could show an update of the
+device ``lab-1`` while using the id of ``core-1``. A request for approval therefore warns about such objects.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _CHUNK_SIZE = 2_000
 
 
 class _IdentityPart(NamedTuple):
-    """The field ``name`` of the identity by which a plan names a node."""
+    """One field, called ``name``, of the identity that a plan gives for a node."""
 
     node: ObservedObject
     identity: Identity
@@ -38,7 +38,7 @@ class _IdentityPart(NamedTuple):
 async def find_misnamed(
     artifact: PlanArtifact, schema: DestinationSchema, reader: NodeReader, history: RunHistory
 ) -> list[str]:
-    """Describe the objects to update or delete whose node does not have the identity that the plan gives."""
+    """Describe each updated or deleted object whose identity in Infrahub differs from its identity in the plan."""
     observations = await asyncio.to_thread(Observations, artifact)
     after_plan = observations.create_lookup(reader, schema, history)
     secrets = SecretFields(schema)

@@ -1,6 +1,8 @@
-"""What the planner saw at the destination, as the plan's coverage report records it.
+"""Look up the values that the planner saw in Infrahub when it created a plan.
 
-If a plan changes the MTU of an interface from 1500 to 9000, it has observed ``{"mtu": 1500}`` on that node.
+These *observed* values are stored in the plan's coverage report, a file with one line for each object that the planner
+considered. For example, if a plan changes an interface's MTU from 1500 to 9000, the observed values of that interface
+are ``{"mtu": 1500}``.
 """
 
 from __future__ import annotations
@@ -51,11 +53,14 @@ class Observations:
         return self.values.get(node_id or "", {}).keys()
 
     def get_value(self, node_id: str | None, name: str, desired: Any) -> Any:
-        """Return a field's value at planning: None for a new object, and ``desired`` if the plan does not change it."""
+        """Return the value that a field had at planning time.
+
+        The value is None for a new object, and ``desired`` if the plan does not change the field.
+        """
         return None if node_id is None else self.values.get(node_id, {}).get(name, desired)
 
     def get_comparable_value(self, node_id: str | None, name: str, desired: Any) -> Any:
-        """Return the same value with its peers given by node id, if the plan has those. A peer's name can change."""
+        """Return :meth:`get_value`, but with peers as node ids if the plan has the ids, because names can change."""
         peer_ids = self._peer_ids.get((node_id, name))
         if peer_ids is None:
             return self.get_value(node_id, name, desired)

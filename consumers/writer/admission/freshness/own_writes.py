@@ -1,7 +1,8 @@
-"""What a run's own writes have done to objects that it has yet to write.
+"""Track the side effects of a run's writes on objects that the run will write later.
 
-Setting the rack of a device also changes the rack's list of devices. If the run writes that list later, the freshness
-check finds it changed, and must not take this for somebody's edit.
+For example, setting a device's rack also changes the rack's list of devices. Before the run writes that list, the
+writer checks whether the list has changed since planning. That check must not mistake the side effect for a manual
+edit.
 """
 
 from __future__ import annotations
@@ -22,13 +23,14 @@ _Steps = Mapping[TargetId, Sequence[PlannedOperation]]
 
 
 class OwnWrites:
-    """The side effects of a run's operations. Each sort has one method that records it, and one that asks about it.
+    """Tracks the side effects of a run's operations.
 
-    Objects are given by ``PlannedOperation.target``, which all operations on one object share.
+    Each type of side effect has one method to record it and one method to query it. Objects are identified by
+    ``PlannedOperation.target``, which is the same for all operations on one object.
     """
 
     def __init__(self, schema: DestinationSchema, observations: Observations, steps: _Steps) -> None:
-        """Start without any write. ``steps`` has the further updates of each object that is written more than once."""
+        """Start with no recorded writes. ``steps`` has the later updates of each object that is written repeatedly."""
         self._schema = schema
         self._steps = steps
         self._updated_identifiers = _collect_updated_identifiers(schema, observations, steps)
@@ -41,7 +43,7 @@ class OwnWrites:
         self._templated_create_ids: set[str] = set()
 
     def catch_up(self, operations: Sequence[PlannedOperation], history: RunHistory) -> None:
-        """Record those of the plan's ``operations`` that have been applied since the last call."""
+        """Record the ``operations`` that have been applied since the last call."""
         for operation in operations[self._applied_count : history.done]:
             if not operation.is_recorded_delete:
                 self.add_attempted(operation, history.node_ids.get(operation.operation_id))
@@ -75,7 +77,7 @@ class OwnWrites:
                 self._first_values.setdefault((operation.target, name), value)
 
     def get_intermediate_values(self, operation: PlannedOperation, name: str) -> list[Any]:
-        """Return the value of a field's first write, or nothing. A second write gives it the desired value."""
+        """Return a list with the value of a field's first write, if any. The second write sets the desired value."""
         key = operation.target, name
         return [self._first_values[key]] if key in self._first_values else []
 
@@ -97,7 +99,7 @@ class OwnWrites:
         if PROFILES_FIELD in operation.field_values:
             self._targets_with_new_profiles.add(operation.target)
         if operation.kind.startswith("Profile"):
-            # A deleted profile, which is the first of its cascade, takes all its values with it.
+            # Deleting a profile removes all its values. The profile is the first object in the cascade.
             if operation.cascade:
                 self._changed_profile_fields.update(operation.cascade[0].values, operation.cascade[0].secrets)
             else:
@@ -129,7 +131,7 @@ class OwnWrites:
 def _collect_updated_identifiers(
     schema: DestinationSchema, observations: Observations, steps: _Steps
 ) -> set[str | None]:
-    """Return the identifiers of the relationships, of any kind, that are named like a field which the plan updates."""
+    """Return the identifiers of the relationships, on any kind, that have the same name as an updated field."""
     fields: set[str] = set()
     for values in observations.values.values():
         fields.update(values)

@@ -1,10 +1,12 @@
-"""Which of a plan's old values and names the destination bears out, for the history (ADR 0054).
+"""Verify the old values and names in a plan, so that the recorded history can be trusted (ADR 0054).
 
-A plan can be fresh and still be wrong about the past, because nodes and peers are compared by id. Say a hand-made plan
-moves the device ``lab-1`` out of the site ``attic``, and carries the ids of ``core-1`` and ``ams``. It is applied.
-Its outcome records that the device was found as ``core-1``, and that the old value of ``site`` is unchecked.
+The check for edits since planning compares objects by id, so a plan can pass that check and still contain wrong names.
+Suppose that a hand-made plan appears to move the device ``lab-1`` out of the site ``attic``, but uses the ids of the
+device ``core-1`` and the site ``ams``. The plan is applied. The ledger records that the device's real name was
+``core-1``, and marks the old value of ``site`` as unchecked.
 
-Nothing is refused here. A name also differs if somebody has renamed the object or its parent since planning.
+This module never refuses a plan, because a mismatch can be harmless. For example, somebody may have renamed the object
+or its parent since planning.
 """
 
 from __future__ import annotations
@@ -34,7 +36,7 @@ _CHUNK_SIZE = 2_000
 """The number of objects that are read and compared together."""
 
 _MAX_RESULT_BYTES = MAX_BODY_BYTES // 2
-"""The room in one outcome. Only a cascade with many hundred differing objects exceeds it."""
+"""The space available in one outcome event. Only a cascade with many hundreds of differing objects exceeds it."""
 
 
 class _Statement(NamedTuple):
@@ -47,14 +49,14 @@ class _Statement(NamedTuple):
 
 
 class StatementCheck:
-    """Compares a fresh plan's statements with the destination once, before the run's own writes change it."""
+    """Compares the old values and names in a fresh plan with the destination, once, before the run writes."""
 
     def __init__(self) -> None:
         self._unchecked_fields: dict[str, set[str]] = defaultdict(set)  # By node id.
         self._found_names: dict[str, Identity] = {}
 
     async def check(self, lookup: NodeLookup, artifact: PlanArtifact, operations: Sequence[PlannedOperation]) -> None:
-        """Read the objects that some operations update or delete.
+        """Check the objects that ``operations`` update or delete.
 
         Raises:
             DestinationUnavailableError: A later attempt may succeed.
@@ -72,7 +74,7 @@ class StatementCheck:
                     self._unchecked_fields[statement.node.id].update(statement.values)
 
     def get_result(self, operation: PlannedOperation) -> CheckedWrite:
-        """Return what the outcome of an operation records."""
+        """Return the mismatches to record in an operation's outcome."""
         node_ids = [removed.id for removed in operation.cascade or ()] or [operation.target]
         fields: dict[str, list[str]] = {}
         names: dict[str, Identity] = {}
@@ -110,7 +112,7 @@ class StatementCheck:
                 elif node is None or name not in node.attributes or not lookup.matches(node, name, value):
                     self._unchecked_fields[statement.node.id].add(name)
 
-        # A delete names its peers by their keys. An update names them as its source does, which takes a search.
+        # A delete names its peers by their keys. An update uses the source's names, which must be looked up.
         to_search = []
         current_values = await lookup.describe([(node, name) for _, node, name in links])
         for (statement, node, name), current in zip(links, current_values, strict=True):
@@ -142,7 +144,7 @@ def _list_statements(artifact: PlanArtifact, operations: Sequence[PlannedOperati
         if operation.action == "update" and operation.destination_id:
             observed = change.observed
             identity = {name: observed.get(name, value) for name, value in operation.identity.items()}
-            # To send a field without an observed value is to state that it stays the same.
+            # If a plan sends a field without an observed value, the plan implies that the field does not change.
             sent = operation.field_values
             if artifact.manifest.partial_updates:
                 sent = {name: value for name, value in sent.items() if name not in identity}

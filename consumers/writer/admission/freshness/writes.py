@@ -1,11 +1,12 @@
-"""The freshness of creates and updates: nobody may have changed what they would overwrite.
+"""Check that a plan's creates and updates would not overwrite changes that were made after planning.
 
-Say a plan changes the MTU of an interface from 1500, the *observed* value, to 9000, the *desired* one. It is fresh
-while the MTU is either of these, and stale if somebody has set it to 1400. It is also stale if the interface is gone,
-or if another object has taken a key that the plan gives to it.
+Suppose that a plan changes an interface's MTU from 1500 (the *observed* value) to 9000 (the *desired* value). The plan
+is *fresh* while the MTU has either value, and *stale* if somebody has set the MTU to 1400. The plan is also stale if
+the interface has been deleted. The same is true if the plan gives the interface a new key, such as a name, and another
+object has taken that key.
 
-A create is an upsert, so it overwrites any node that has its key by now. That node is compared in the same way, with
-None as the observed value of every field.
+A create is sent as an upsert, so it would overwrite an existing node with the same key. Such a node is compared in the
+same way, with None as the observed value of every field.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ class _Write(NamedTuple):
 
 
 class _SuspectField(NamedTuple):
-    """A field that does not plainly have its observed value on ``node``. It is fresh with any ``accepted`` value."""
+    """A field of ``node`` that may differ from its observed value.
+
+    The field is fresh if its value is in ``accepted``.
+    """
 
     operation: PlannedOperation
     node: ObservedObject
@@ -87,7 +91,7 @@ class WriteCheck:
         self._existing_nodes: dict[str, str] = {}  # By the operation id of a create.
 
     def get_unchanged_fields(self, operation: PlannedOperation) -> list[str]:
-        """Return the fields that an update was planned to change, but that have its values already."""
+        """Return the fields that an update was planned to change, but that already have the desired values."""
         return self._unchanged_fields.get(operation.operation_id, [])
 
     def was_found(self, create: PlannedOperation, node_id: str) -> bool:
@@ -108,8 +112,8 @@ class WriteCheck:
         """Return the findings for the next ``count`` operations."""
         self._own_writes.catch_up(self._operations, self._history)
         operations = self._operations[self._history.done : self._history.done + count]
-        # A search by a composite key also returns siblings, which would make a large first load quadratic. So it is
-        # repeated only if somebody else has changed the number of objects of the kind.
+        # A search by a composite key also returns siblings, which would make a large first load take quadratic time.
+        # The search is therefore repeated only if somebody else has changed the number of objects of the kind.
         composite_kinds = {item.kind for item in operations if item.action == "create" and len(item.identity) > 1}
         sizes = self._own_writes.subtract_from(await self._reader.counts(sorted(composite_kinds)))
         unchanged_kinds = {kind for kind, size in sizes.items() if size == self._sizes_without_run.get(kind)}
@@ -122,7 +126,7 @@ class WriteCheck:
         for chunk in iter_batches(to_check, _CHUNK_SIZE):
             writes = await self._list_writes(lookup, chunk)
             for write in writes:
-                if self._is_in_doubt(write.operation):  # Its side effects, too, excuse changed fields below.
+                if self._is_in_doubt(write.operation):  # Its side effects may explain changed fields below.
                     self._own_writes.add_attempted(write.operation, write.node_id)
             nodes = await self._read_nodes(lookup, writes)
             self._note_existing_nodes(writes)
@@ -136,7 +140,10 @@ class WriteCheck:
         return operation.operation_id in self._history.in_doubt
 
     def _was_seen(self, operation: PlannedOperation) -> bool:
-        """Return whether a check has seen its effect. If that is gone now, sending it again would undo an edit."""
+        """Return whether a check has seen the operation's effect.
+
+        If the effect has disappeared since, sending the operation again would undo somebody's edit.
+        """
         return operation.operation_id in self._history.seen
 
     def _was_update_seen(self, operation: PlannedOperation, name: str) -> bool:
@@ -157,7 +164,7 @@ class WriteCheck:
             elif operation.created_by in self._history.node_ids:
                 node_id = self._history.node_ids[operation.created_by]
             else:
-                continue  # The create of this step's object is still pending, and stands for it.
+                continue  # The object's create is still pending, and the check of that create covers this step.
             writes.append(_Write(operation, self._get_desired(operation), node_id))
         return writes
 
@@ -271,7 +278,7 @@ class WriteCheck:
                 self._unchanged_fields.setdefault(operation.operation_id, []).append(name)
 
     def _is_fresh(self, lookup: NodeLookup, field: _SuspectField) -> bool:
-        """Return whether a field has an accepted value, or differs from one only through the run's own writes."""
+        """Return whether a field has an accepted value, or differs only because of the run's own writes."""
         has_accepted_value = any(lookup.matches(field.node, field.name, value) for value in field.accepted)
         return has_accepted_value or self._follows_changed_profile(field) or self._is_partly_written(lookup, field)
 
@@ -285,7 +292,8 @@ class WriteCheck:
     def _is_partly_written(self, lookup: NodeLookup, field: _SuspectField) -> bool:
         """Return whether the run itself has moved a relationship from an accepted value towards its desired peers.
 
-        For example, a rack's devices are to go from {a} to {b, c}. Once the run has set the rack of b, they are {a, b}.
+        For example, a plan changes a rack's devices from {sw1} to {sw2, sw3}. Once the run has set the rack of sw2, the
+        rack's devices are {sw1, sw2}.
         """
         if field.name in field.node.attributes:
             return False
@@ -314,7 +322,7 @@ class WriteCheck:
         observed, desired, found = format_values(operation.kind, name, values, secrets=self._secrets)
         message = f"The {name} of {label} has changed since planning."
         if operation.action == "create":
-            message = f"{label} has been created since planning, with another {name}."
+            message = f"{label} has been created since planning, with a different {name}."
             observed = "no object"
         expected = f"{observed} (observed) or {desired} (desired)"
         if self._was_update_seen(operation, name):
@@ -330,7 +338,7 @@ class WriteCheck:
     # Keys that were taken
 
     async def _check_new_keys(self, lookup: NodeLookup, writes: Sequence[_Write]) -> list[Finding]:
-        """Report the updates whose new key another node has taken. The lookup ignores nodes that the plan frees."""
+        """Report each update whose new key is taken by another node, unless the plan itself frees that key."""
         keys: list[tuple[PlannedOperation, _Key]] = []
         for write in writes:
             keys += [(write.operation, key) for key in self._list_new_keys(write)]
@@ -381,7 +389,7 @@ def list_create_keys(create: PlannedOperation, kind: Kind) -> list[_Key]:
 
 
 def omit_peers(node: ObservedObject, peer_ids: Container[str]) -> ObservedObject:
-    """Return a node without its links to some peers."""
+    """Return a copy of a node without its links to ``peer_ids``."""
     one = {name: None if peer and peer.id in peer_ids else peer for name, peer in node.one.items()}
     many = {name: tuple(peer for peer in peers if peer.id not in peer_ids) for name, peers in node.many.items()}
     return replace(node, one=one, many=many)
