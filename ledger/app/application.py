@@ -1,4 +1,4 @@
-"""The Python API: ``Application``, and the names that ``ledger`` exports with it."""
+"""The public Python API: the ``Application`` class, and the related types that the ``ledger`` package exports."""
 
 from __future__ import annotations
 
@@ -152,7 +152,7 @@ class Application:
         return self._context.principal.name
 
     def acting_as(self, actor: str) -> Self:
-        """Return an application that records another name in the ledger. It shares this one's connections."""
+        """Return an application that records a different name in the ledger, and shares the same connections."""
         return type(self)(self._context.acting_as(actor))
 
     # Plans
@@ -170,7 +170,7 @@ class Application:
             ConfigurationError: The file is invalid, or its destination is not declared.
             PlanningError: The source cannot be read.
             DestinationReadError: The destination cannot be read.
-            IncompleteExtractionError: One of them was read only in part.
+            IncompleteExtractionError: The source or the destination was read only in part.
             PlanRefusedError: Rows are invalid. Its ``findings`` say which.
             SyncBusyError: Another process is planning this source.
         """
@@ -234,7 +234,7 @@ class Application:
     async def wait(self, run: Receipt | str, wait: WaitOptions = WaitOptions(), target: Target = Target()) -> Run:
         """Wait until a run ends or needs a decision. A failed or refused run raises no error: check its ``state``.
 
-        If no other process serves the destination, this one writes the run, and first any runs queued before it.
+        If no other process serves the destination, this process executes the run, after any runs queued before it.
 
         Args:
             run: The receipt from ``commit`` or ``resume``, or the name of a committed run.
@@ -260,7 +260,7 @@ class Application:
         """Commit a saved plan and wait for its run. A failed or refused run raises no error: check its ``state``.
 
         Repeating this resumes a failed or interrupted run, as the command ``apply`` does. The arguments and errors are
-        those of ``commit`` and ``wait``.
+        the same as for ``commit`` and ``wait``.
         """
         return await apply_plan(
             self._context,
@@ -284,12 +284,13 @@ class Application:
     ) -> SyncResult:
         """Plan, apply the safe changes, and commit the held ones so that they wait for a decision.
 
-        A pass with nothing new sends no mutation and appends no event. The errors are those of ``plan`` and ``apply``.
+        A pass with nothing new sends no mutation and appends no event. It raises the same errors as ``plan`` and
+        ``apply``.
 
         Args:
             source: A configuration or a document. A path names a configuration file.
             options: How to plan. Here, ``continue_on_error`` also covers writes that Infrahub does not accept.
-            prompts: Whom to show the plans and ask. By default, nobody is asked.
+            prompts: Callbacks that show the plans and ask for confirmation. By default, nobody is asked.
             reason: Why the plans are applied. It is recorded permanently.
             policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes``
                 follows from ``options``.
@@ -307,7 +308,7 @@ class Application:
     ) -> Receipt:
         """Ask the writer to stop a run after the operation in flight, and pause its schedule. Nothing is rolled back.
 
-        The arguments and errors are those of ``resume``.
+        The arguments and errors are the same as for ``resume``.
         """
         return await self._operator_backend.stop(run, reason=reason, target=target, command_id=command_id)
 
@@ -324,7 +325,7 @@ class Application:
 
         Args:
             run: The name of a committed run.
-            reason: Why. It is recorded permanently.
+            reason: Why the run is resumed. It is recorded permanently.
             policy: Changes to the policy of the commit.
             target: Selects the destination, if the run has several.
             command_id: An idempotency key, which makes it safe to repeat the call.
@@ -366,18 +367,18 @@ class Application:
 
         Args:
             run: The name of a committed run.
-            reason: Why. It is recorded permanently.
+            reason: The reason for the decision. It is recorded permanently.
             token: An approver's token as a ``pydantic.SecretStr``, which is needed if an approval rule applies.
                 Defaults to the setting ``approver_token``.
-            expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
+            expected_checksum: The checksum of the reviewed plan. Defaults to the run's checksum.
             target: Selects the destination, if the run has several.
-            confirm_lift: Is given the run's rejection, which may be newer than your review, and returns whether to
-                lift it. If not, which is the default, the approval is refused.
+            confirm_lift: A callback that receives the run's rejection and returns whether to lift it. The rejection may
+                be newer than your review. By default, the rejection stays and the approval is refused.
 
         Raises:
             UsageError: The reason is empty or too long.
             ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
-            ConflictError: The run's state does not allow the decision, or it has another checksum.
+            ConflictError: The run's state does not allow the decision, or the checksum does not match.
         """
         return await self._operator_backend.approve(
             run,
@@ -401,8 +402,8 @@ class Application:
         """Reject a waiting plan. Its changes stay rejected for as long as the source asks for them.
 
         ``only`` limits the rejection to one or more objects, each given by its name, by its kind and name, or by its
-        id. The changes that do not need them go on waiting, as the run that the result names as ``remainder``. The
-        other arguments and the errors are those of ``approve``.
+        id. Changes that do not depend on those objects keep waiting, in the run that the result names as ``remainder``.
+        The other arguments and the errors are the same as for ``approve``.
         """
         return await self._operator_backend.reject(
             run,
@@ -420,14 +421,14 @@ class Application:
     ) -> list[History]:
         """Return every attempt to write an object, with one history for each destination and node.
 
-        Each has the attempts to write the object's ``components``, such as the ports of a device.
+        Each history includes the attempts to write the object's ``components``, such as the ports of a device.
 
         If several nodes have had the name, the one that has it now comes first.
 
         Args:
             *terms: An optional kind, followed by a present or former name, an identity or a node id: ``"sw1"``,
                 ``"DcimDeviceType", "Juniper / MX80"`` or ``"IpamASN", {"asn": 65013}``. If no object has had such a
-                name, it can be a value that only one has had, such as a serial number.
+                name, it can be a value that only one object has had, such as a serial number.
             url: Search only the destinations on this server.
             branch: Search only the destinations with this branch.
 
@@ -448,7 +449,7 @@ class Application:
     ) -> list[Blame]:
         """Return the value, owner and last change of each field of an object, now or ``at`` a log position or time.
 
-        The other arguments, the order and the errors are those of ``history``.
+        The other arguments, the order and the errors are the same as for ``history``.
         """
         return await self._operator_backend.blame(terms, url=url, branch=branch, at=at)
 
@@ -461,7 +462,7 @@ class Application:
         keys: Sequence[str] = (),
         log_only: bool = False,
     ) -> Verification:
-        """Verify the log, and the tables that follow from it. A failed check is reported in the result, not raised.
+        """Verify the log, and the tables derived from it. A failed check is reported in the result, not raised.
 
         Args:
             url: Verify only the destinations on this server.

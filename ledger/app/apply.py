@@ -1,4 +1,7 @@
-"""Committing a saved plan and waiting for its run, through either backend."""
+"""Commit a saved plan and wait for its run to end.
+
+These functions work both with a direct database connection and through the HTTP API.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,7 @@ async def commit_plan(
         expected_checksum: The checksum of the reviewed plan (G1). None accepts the plan as it is.
         reason: Why the plan is applied.
         policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan. Unless it sets
-            ``deliver``, the plan's first commit decides that, or else the ``[[sync]]`` entry of its source.
+            ``deliver``, the delivery comes from the plan's first commit, or else from the source's ``[[sync]]`` entry.
         target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
 
     Raises:
@@ -106,7 +109,7 @@ def _refuse_other_delivery(policy: Policy, repeated: Run) -> None:
             checked=f"the delivery of run {repeated.run_id}",
             expected=repeated.policy.deliver,
             found=policy.deliver,
-            next_action="leave out --propose and --no-propose to keep that, or make a new plan",
+            next_action="leave out --propose and --no-propose to repeat the run unchanged, or make a new plan",
         )
 
 
@@ -128,7 +131,7 @@ def _record_damage(context: Context, run: str) -> None:
 
 
 async def retry_if_repeated(context: Context, receipt: Receipt, reason: str) -> Receipt:
-    """Resume a failed or interrupted run whose commit was a repeat, unless it has been overtaken.
+    """Resume a failed or interrupted run whose plan was committed again, if the run can still be retried.
 
     Returns:
         The receipt of the resume command, or else ``receipt``.
@@ -153,7 +156,7 @@ async def dry_run(
     expected_checksum: str | None = None,
     target: Target = Target(),
 ) -> DryRunResult:
-    """Check a saved plan as the writer would, and neither commit nor apply it. The arguments are a commit's."""
+    """Check a saved plan as the writer would, without committing it. See ``commit_plan`` for the arguments."""
     commit, destination = await _prepare(context, run, expected_checksum, "", policy, target)
     return await get_backend(context).check(commit, destination)
 
@@ -182,12 +185,12 @@ async def wait_for_run(
     """Wait for a run to end and return it. A failed or refused run raises no error: check its ``state``.
 
     ``run`` is the receipt of a commit or resume command, or the name of a run that is already in the ledger. If no
-    other process serves the destination, this one writes the run, and first any runs queued before it.
+    other process serves the destination, this process executes the run, after any runs queued before it.
 
     Raises:
         UnavailableError: The run is still open after the timeout, or no intake has consumed its commit.
         RefusalError: The intake refused the commit.
-        DestinationFrozenError: A freeze has begun since the commit. The run goes on after it.
+        DestinationFrozenError: A freeze has begun since the commit. The run continues after the freeze.
     """
     stop, detach = wait.stop or asyncio.Event(), wait.detach or asyncio.Event()
     loop = asyncio.get_running_loop()
@@ -228,8 +231,8 @@ async def _wait_for_intake(context: Context, receipt: Receipt, *cancel: asyncio.
         elapsed = time.monotonic() - started_at
         if elapsed > timeout or any(event.is_set() for event in cancel):
             raise UnavailableError(
-                f"No intake consumed {subject} within {elapsed:.0f} s.",
-                next_action="have a worker started with these brokers; it is safe to commit again",
+                f"No worker consumed {subject} within {elapsed:.0f} s.",
+                next_action="make sure that a worker is reading from these Kafka brokers; it is safe to commit again",
             )
         if elapsed > _INTAKE_NOTICE_DELAY and not notified:
             notified = True

@@ -1,4 +1,8 @@
-"""What every use case needs: the settings, the caller, a reporter and the ledger."""
+"""The ``Context`` object, which is the first argument of every use case in the application layer.
+
+The context provides the settings, the caller's identity, a reporter for messages and progress, and the connection to
+the ledger.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +78,7 @@ class Context:
     """The first argument of every use case.
 
     Attributes:
-        principal: Who commands are recorded for. The database adds its login to a claim.
+        principal: The caller, whose name is recorded with commands. The database adds its login to an unverified name.
         sources: The sources that the principal may act for, or None for any.
         is_on_behalf: Whether this process serves a caller that is somewhere else. This host's environment and run
             directories then do not choose destinations, and errors do not reveal local paths.
@@ -112,7 +116,7 @@ class Context:
             processors: list[structlog.typing.Processor] = [structlog.processors.format_exc_info, renderer]
             structlog.configure(processors, logger_factory=structlog.stdlib.LoggerFactory())
         async with aclosing(cls(settings or load_settings(), reporter, actor=actor)) as context:
-            # Some commands need no ledger. Without its names, ``require_single_binding`` prevents a second log.
+            # Some commands need no ledger. If this lookup fails, ``require_single_binding`` prevents a second log.
             with suppress(ApplyLedgerError):
                 await context.name_logs()
             yield context
@@ -228,17 +232,17 @@ def _require_database_access(settings: Settings) -> None:
 
 
 def _refuse_private_ledger(settings: Settings) -> None:
-    """Raise instead of creating a ledger whose plans would go to another one, which reads the brokers."""
+    """Refuse to create a local ledger if commits would go through Kafka to a different ledger."""
     if settings.kafka.is_configured and settings.server is None and not ledger_exists(settings):
         raise ConfigurationError(
-            "Kafka is configured, but the ledger of the service that reads it is not.",
+            "Kafka is configured, but no ledger is configured.",
             next_action="set APPLY_LEDGER_SERVER and APPLY_LEDGER_TOKEN or, if this host runs the service, "
             "create its ledger with `apply-ledger migrate`",
         )
 
 
 def require_ledger(settings: Settings) -> None:
-    """Raise ``ConfigurationError`` if there is no ledger, so that a mistyped folder does not pass as an empty one."""
+    """Raise ``ConfigurationError`` if there is no ledger, so that a mistyped path does not look like an empty one."""
     if ledger_exists(settings):
         return
     _require_database_access(settings)

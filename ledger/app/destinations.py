@@ -1,8 +1,9 @@
-"""Finding the destination of a sync, a document or a run, and connecting to it.
+"""Find the Infrahub destination of a sync, a document or a run, and connect to that destination.
 
-An API token is sent only to an address that the operator has declared (G12). If the settings file has a
-``[[destination]]``, no other address is accepted. Otherwise the environment, a sync's file or ``--url`` declares one.
-An address that only a plan or the ledger names is never enough.
+An API token is sent only to an address that the operator has declared (G12). If the settings file has
+``[[destination]]`` entries, only the addresses in those entries are accepted. Otherwise, the operator can declare an
+address in an environment variable, in a sync's configuration file or with ``--url``. An address is never trusted just
+because it appears in a plan or in the ledger.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ from producers.sources.context import SETTING_PLACE, InfrahubConnector, Infrahub
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """The destination of a command about a run. By default, that is the run's own.
+    """The destination that a command refers to. It defaults to the destination of the run.
 
     Attributes:
         url: The address of the destination.
@@ -159,7 +160,7 @@ def build_infrahub_settings(
 
 def _build_destination_route(destination: DestinationSettings) -> Route:
     route = _read_infrahub_route(destination.url).with_settings(destination, "{} in [[destination]]")
-    if isinstance(destination, ImplicitDestination):  # There is no such table yet, so a variable is less work.
+    if isinstance(destination, ImplicitDestination):  # Without a [[destination]], a variable is easier to set.
         route = route.with_setting_names(
             proxy="INFRAHUB_PROXY (or proxy in [[destination]])",
             ca_file="INFRAHUB_TLS_CA_FILE (or ca_file in [[destination]])",
@@ -207,7 +208,7 @@ def _open_schema_cache(folder: Path) -> SchemaCache:
 
 @asynccontextmanager
 async def open_infrahub_connector(destination: InfrahubSettings | None) -> AsyncIterator[InfrahubConnector]:
-    """Yield the means by which the ``infrahub`` source connects. Its connections are closed on exit."""
+    """Yield the connector for the ``infrahub`` source. Its connections are closed on exit."""
     async with AsyncExitStack() as stack:
 
         async def connect(source: InfrahubSourceSettings) -> InfrahubReader:

@@ -1,4 +1,4 @@
-"""Resolution of the runs, destinations and kinds that a user names."""
+"""Look up runs, destinations and kinds by the names that a user has typed."""
 
 from __future__ import annotations
 
@@ -35,10 +35,10 @@ _NAME_PART = re.compile(r"[A-Za-z0-9._-]{1,128}")
 
 
 class RunIndex(Protocol):
-    """The inbox of a ledger, or a way to ask one."""
+    """A way to search the committed runs, either in the ledger's inbox or through a backend."""
 
     async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
-        """Return the IDs of a few committed runs that end so in upper or lower case. One that equals it comes first."""
+        """Return a few committed run IDs with this ending, ignoring case. An exact match comes first."""
 
 
 class _HasBinding(Protocol):
@@ -62,17 +62,17 @@ async def find_run(
     checksum: str | None = None,
     on_exact_match: Callable[[str], None] | None = None,
 ) -> str:
-    """Return ``<sync-name>/<ending>`` or ``<ending>`` with the whole ID of the one run that ends so.
+    """Expand ``<sync-name>/<ending>`` or ``<ending>`` to the full ID of the only run with that ending.
 
     Whoever commits a run chooses its ID. If ``20261229T2300-45904bb3`` waits for approval, somebody can commit another
-    run as ``45904bb3`` or ``45904BB3``. So an ID does not win over the longer ones that end in it, and case does not
-    tell runs apart. Only a text of the generated form is never taken for an ending.
+    run as ``45904bb3`` or ``45904BB3``. An exact match therefore has no priority over longer IDs with the same ending,
+    and case is ignored. Only a complete ID in the generated format is never treated as an ending.
 
-    A name that fits no run is returned as it is, so that the use case can say where it has looked.
+    A name that matches no run is returned unchanged, so that the use case can say where it has looked.
 
     Args:
         name: What the user has typed.
-        root: The folder of the saved plans, if they count.
+        root: The folder of the saved plans, if they should be searched.
         index: The committed runs, if there is a ledger.
         checksum: The checksum that the caller will enforce. An exact ID then wins over the runs of other plans.
         on_exact_match: Lets an exact ID win over all other runs, and receives a warning if there are any.
@@ -86,7 +86,7 @@ async def find_run(
     if not is_plain or is_unambiguous(name, root):
         return name
     run_ids = await _list_run_ids(root, index, ending, sync)
-    # Who copies an ID from the end of a sentence may take the full stop too, and somebody can commit a run as that.
+    # A user may copy an ID together with the full stop after it, and somebody could commit a run under that ID.
     without_full_stop = ending.rstrip(".")
     if without_full_stop and without_full_stop != ending:
         run_ids |= await _list_run_ids(root, index, without_full_stop, sync)
@@ -99,26 +99,26 @@ async def find_run(
         run_ids = {ending, *same_plan}
     if len(run_ids) > 1:
         examples = escape_text(", ".join(sorted(run_ids, reverse=True)[:MAX_SUGGESTIONS]))
-        message = f"Several runs fit {ending!r}, such as {examples}."
+        message = f"Several runs match {ending!r}, such as {examples}."
         if on_exact_match is None or ending not in run_ids:
             raise UsageError(message, next_action=_advise_on_ambiguity(ending, run_ids))
-        on_exact_match(f"{message} This command takes the one whose whole ID is {ending!r}.")
+        on_exact_match(f"{message} This command uses the run whose whole ID is {ending!r}.")
         return name
 
     run_id = next(iter(run_ids), "")
     if run_id.endswith(ending):
         return sync + separator + run_id
-    # The use cases look a committed run up by its ID alone, and would find that of the other sync.
+    # The use cases look a committed run up by its ID alone, and would find the other sync's run.
     if sync and index is not None and ending in await index.list_run_ids(ending, None):
         raise NotFoundError(
-            f"Run {ending} does not belong to {sync!r}, but to another source.",
+            f"Run {ending} does not belong to {sync!r}. It belongs to another source.",
             next_action="list the committed runs with `apply-ledger runs`",
         )
     return name
 
 
 def is_unambiguous(name: str, root: Path | None) -> bool:
-    """Return whether a run's name needs no lookup: its ID is of the generated form, and any sync has saved it."""
+    """Return whether a name needs no lookup: the ID has the generated format, and the named sync, if any, saved it."""
     if not has_whole_run_id(name):
         return False
     return "/" not in name or (root is not None and os.path.isdir(root / name))
@@ -144,7 +144,7 @@ def _advise_on_ambiguity(ending: str, run_ids: Collection[str]) -> str:
     if ending in run_ids:
         advice += (
             f"; for the run whose whole ID is {ending!r}, put <sync-name>/ in front, use the dashboard,"
-            " or give `approve`, `apply` or `commit` its --expected-checksum"
+            " or pass --expected-checksum to `approve`, `apply` or `commit`"
         )
     return advice
 

@@ -1,7 +1,11 @@
-"""Predicting the policy that a destination's writer will enforce: approval rules, delivery, limits and precedence.
+"""Predict the policy that will be enforced when a plan is applied.
 
-If a worker has declared the policy, or another process is the writer, the recorded policy counts. Otherwise this
-process will record its own settings before the run.
+A destination's policy includes its approval rules, its limits and the precedence of sources. The policy also says
+whether changes must go through a Proposed Change.
+
+The policy in the ledger can differ from the local settings. The ledger's policy applies if a worker recorded it, or if
+another process will apply the plan. Otherwise, the local settings apply, because this process will record them before
+the run starts.
 """
 
 from __future__ import annotations
@@ -35,7 +39,8 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
         overrides.pop("precedence", None)
     for name in recorded.list_differences(overrides):
         context.reporter.warning(
-            f"The recorded policy has another {name}. It holds until a worker starts with these settings."
+            f"The setting {name} differs from the policy recorded in the ledger. "
+            "The recorded policy applies until a worker starts with these settings."
         )
     return recorded
 

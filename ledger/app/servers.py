@@ -1,4 +1,7 @@
-"""Comparing the server that answers with the one that the ledger knows (ADR 0047)."""
+"""Compare the Infrahub server at a destination's address with the server that is recorded in the ledger (ADR 0047).
+
+The comparison helps to detect a server that has moved, been replaced or been restored from a backup.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,9 @@ from producers.planner.request import LedgerState, PastWrites
 
 
 async def check_new_address(context: Context, destination: DestinationSettings) -> None:
-    """Raise ``ConfigurationError`` if a destination without a log is a server that has one under another address.
+    """Raise ``ConfigurationError`` if a new destination's server already has a log under a different address.
 
-    If this process cannot find that out, the writer does before it admits a run.
+    If this process cannot perform the check, the writer performs it before admitting a run.
     """
     url = destination.binding.url
     try:
@@ -43,9 +46,9 @@ async def add_server(
     base: BindingRow | None,
     is_default_branch: bool,
 ) -> LedgerState:
-    """Return a source's state with the server that has answered, and with what would show a restore of it.
+    """Add the current server to a source's state, with the past writes that can reveal a restore from backup.
 
-    ``row`` is the destination's binding, and ``base`` that of its default branch, if they are registered.
+    ``row`` is the destination's binding, and ``base`` is the default branch's binding. Each is None if unregistered.
     """
     binding_id, position = (row.id, row.head_position) if row else (UNREGISTERED_ID, 0)
     recorded = await ledger.servers.read_history(binding_id, base.id if base else None)
@@ -56,7 +59,7 @@ async def add_server(
     state = replace(state, server=server, destination_change=change.reason if change else None)
     if history.is_unaccepted:  # Open proposals are on the other server, so this plan neither awaits nor closes them.
         state = replace(state, decisions=state.decisions.without_proposals())
-    if not is_default_branch:  # A branch rightly has old update times, and nodes that were deleted after the fork.
+    if not is_default_branch:  # A branch legitimately has old update times, and nodes that were deleted after the fork.
         return state
 
     deleted = await ledger.servers.list_deleted_nodes(binding_id, position)

@@ -1,7 +1,7 @@
 """Settings of an installation, read from the environment and ``apply-ledger.toml``.
 
-A sync's configuration describes what to read. These settings declare which destinations may be written, where the
-ledger is, and what runs on a schedule.
+The settings declare the allowed destinations, the location of the ledger and the sync schedules. The data to read is
+described separately, in each sync's configuration file.
 """
 
 from __future__ import annotations
@@ -116,9 +116,9 @@ class SyncSettings(BaseModel):
     @model_validator(mode="after")
     def _validate_input(self) -> Self:
         if (self.config_file is None) == (self.document is None):
-            raise ValueError("it needs either config_file or document")
+            raise ValueError("a [[sync]] entry needs either config_file or document")
         if self.document is not None and not self.name:
-            raise ValueError("a document needs a name, for the source that owns what it sets")
+            raise ValueError("a document needs a name, which identifies the source that owns its values")
         if self.document is None and self.url:
             raise ValueError("url does not apply to a config_file")
         if self.prune_adopted and self.document is not None:
@@ -129,12 +129,12 @@ class SyncSettings(BaseModel):
 
     @property
     def label(self) -> str:
-        """The name or, for lack of one, the name of the file."""
+        """The entry's name or, if it has none, the name of its file."""
         return self.name or Path(str(self.config_file)).name
 
     @property
     def path(self) -> Path:
-        """Its configuration file or its document."""
+        """The path of the configuration file or document."""
         return Path(str(self.config_file or self.document))
 
     def read_source_name(self) -> str | None:
@@ -232,7 +232,7 @@ class DestinationSettings(ConnectionSettings):
 
     @property
     def covers_other_branches(self) -> bool:
-        """Whether this is the entry of the server's default branch. Unless it says so, the name ``main`` decides."""
+        """Whether this entry is for the server's default branch. Without ``covers_branches``, that means ``main``."""
         return self.branch == DEFAULT_BRANCH if self.covers_branches is None else self.covers_branches
 
     def for_branch(self, branch: str) -> Self:
@@ -296,7 +296,7 @@ def _require_https(url: str) -> str:
 
 
 ProviderUrl = Annotated[str, AfterValidator(_require_https)]
-"""An address of an identity provider. Only one on this host may do without TLS."""
+"""The address of an identity provider. TLS is required unless the provider is on this host."""
 
 
 class OidcSettings(BaseModel):
@@ -402,7 +402,7 @@ class Settings(BaseSettings):
         return None if entry is None else entry.for_branch(binding.branch)
 
     def find_entry(self, binding: DestinationBinding) -> DestinationSettings | None:
-        """Return the ``[[destination]]`` of a branch: its own, or else that of its server's default branch."""
+        """Return the ``[[destination]]`` entry for a branch, or else the entry for the server's default branch."""
         of_server = [entry for entry in self.destination if entry.matches(binding.with_branch(entry.branch))]
         own = [entry for entry in of_server if entry.branch == binding.branch]
         covering = [entry for entry in of_server if entry.covers_other_branches]
@@ -414,7 +414,7 @@ class Settings(BaseSettings):
         return destination is not None and destination.binding == binding.normalised()
 
     def has_own_entry(self, binding: DestinationBinding) -> bool:
-        """Return whether the settings file names this very branch. Its policy then owes nothing to another's."""
+        """Return whether the settings file has an entry for this exact branch, which then inherits no policy."""
         entry = self.find_entry(binding)
         return entry is not None and entry.branch == binding.branch and not isinstance(entry, ImplicitDestination)
 
@@ -423,7 +423,7 @@ class Settings(BaseSettings):
         return next((entry for entry in self.sync if entry.name == name), None)
 
     def reject_schedule_names(self, names: Collection[str], place: str) -> None:
-        """Raise ``ConfigurationError`` if a name that ``place`` gives for a source is only that of a schedule."""
+        """Raise ``ConfigurationError`` if ``place`` uses the name of a schedule where a source name is required."""
         entries = [entry for entry in self.sync if entry.name in names]
         if not entries:
             return
@@ -432,7 +432,8 @@ class Settings(BaseSettings):
             source = sources[entry.name]
             if source is not None and entry.name not in sources.values():
                 raise ConfigurationError(
-                    f"{place} names '{entry.name}', which is only the schedule of source '{source}'.",
+                    f"{place} names '{entry.name}', which is a schedule, not a source. "
+                    f"That schedule's source is '{source}'.",
                     next_action=f"write '{source}' there, which is the name in {Path(str(entry.config_file)).name}",
                 )
 
@@ -478,7 +479,7 @@ class Settings(BaseSettings):
         return Precedence() if declared is None else declared.precedence
 
     def get_declared_policy(self, binding: DestinationBinding) -> dict[str, Any]:
-        """Return the fields of ``policy.changed`` that a writer with these settings sets. It keeps the others."""
+        """Return the fields of ``policy.changed`` that these settings define. A writer leaves other fields as is."""
         declared = self.find_destination(binding)
         if declared is None or isinstance(declared, ImplicitDestination):
             return {}

@@ -1,7 +1,7 @@
-"""API tokens of the form ``alt_<id>_<secret>``.
+"""Create, verify and revoke API tokens, which have the form ``alt_<id>_<secret>``.
 
-Only a digest is stored. The secret has 256 random bits, so plain SHA-256 is sufficient. The ID is public and identifies
-the token in lists and logs.
+The database stores a digest instead of the token. The secret has 256 random bits, so plain SHA-256 is sufficient. The
+ID is public and identifies the token in lists and logs.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ EXPIRY_NOTICE = timedelta(days=14)
 
 
 class Role(StrEnum):
-    """The role of a token. Operators and approvers can do what auditors can, but not each other's work."""
+    """The role of a token. Operators and approvers both have an auditor's rights, but not each other's rights."""
 
     READER = "reader"
     AUDITOR = "auditor"
@@ -109,7 +109,7 @@ class Caller:
 
 
 def advise_role(settings: Settings, *, read_only: bool = False) -> Role:
-    """Return the role with which a person can decide in the dashboard on all that waits under these settings."""
+    """Return the role that a dashboard user needs to approve or reject any plan under these settings."""
     if read_only:
         return Role.READER
     has_approval_rule = any(destination.require_approval != "never" for destination in settings.destination)
@@ -172,7 +172,8 @@ async def create_token(
 ) -> NewToken:
     """Create a token that expires after ``days``, or never. Its text cannot be retrieved later.
 
-    With ``sources``, it can act only for those. ``actor`` is recorded as its creator, beside the database login.
+    With ``sources``, the token can act only for those sources. ``actor`` and the database login are recorded as its
+    creator.
     A name may have a second token with the same rights, so that it can be rotated without a gap.
 
     Raises:

@@ -208,8 +208,8 @@ def test_repeated_apply_tries_nothing_once_its_run_is_overtaken(
 
     result = cli.apply(planned)
 
-    causes = {"commit": "another plan", "revert": "a revert", "pass": "a later pass", "pause": "its sync is paused"}
-    assert re.search(f"Nothing was tried, because .*{causes[event]}", result.stderr)
+    causes = {"commit": "another plan", "revert": "a revert", "pass": "synced again", "pause": "its sync is paused"}
+    assert re.search(f"The run was not retried, because .*{causes[event]}", result.stderr)
     assert result.returncode != 0
     assert json.loads(result.stdout)["not_attempted"] == 1
 
@@ -260,7 +260,7 @@ def test_stale_plan_exits_6_until_it_is_allowed(cli: CommandLine, planned: dict[
     cli.sync()
     assert "This plan is stale" in cli.expect(0, "show", planned["run"])
     assert "--allow-stale" in cli.expect(6, "apply", *reviewed(planned))
-    assert "keeps the policy of its first commit" in cli.expect(6, "apply", *reviewed(planned), "--allow-stale")
+    assert "keeps the options of its first commit" in cli.expect(6, "apply", *reviewed(planned), "--allow-stale")
     cli.expect(0, "resume", planned["run"], "--allow-stale", "--freshness", "none")
 
 
@@ -317,7 +317,7 @@ def test_queued_run_can_be_stopped_before_it_starts(cli: CommandLine, planned: d
     stopped = cli.read(0, "stop", planned["run"], "--reason", "freeze")
     assert (committed["first"], stopped["first"], committed.keys() == stopped.keys()) == (True, True, True)
     assert "freeze" in cli.expect(130, "apply", *reviewed(planned))
-    assert "Nothing was tried" in cli.expect(130, "apply", *reviewed(planned))
+    assert "The run was not retried" in cli.expect(130, "apply", *reviewed(planned))
     assert "not to http://elsewhere" in cli.expect(64, "resume", planned["run"], INFRAHUB_ADDRESS="http://elsewhere")
     assert cli.mutations() == 0
 

@@ -96,7 +96,7 @@ def test_problems_after_the_tenth_are_counted(cli: CommandLine) -> None:
 
 
 def test_missing_ledger_passes_and_is_not_created(cli: CommandLine) -> None:
-    assert "There is none yet" in cli.expect(0, "doctor", APPLY_LEDGER_DATA_DIR=str(cli.folder / "nowhere"))
+    assert "There is no ledger yet" in cli.expect(0, "doctor", APPLY_LEDGER_DATA_DIR=str(cli.folder / "nowhere"))
     assert not (cli.folder / "nowhere").exists()
 
 
@@ -205,7 +205,7 @@ def test_exemption_of_an_unknown_kind_or_a_generic_gets_a_warning(cli: CommandLi
     cli.declare('require_approval = { deletes = { except = ["BuiltinTagg", "BuiltinIPAddress", "IpamNamespace"] } }')
     report = " ".join(cli.expect(0, "doctor").split())
     assert "BuiltinTagg (did you mean BuiltinTag?)" in report
-    assert "BuiltinIPAddress, because that is a generic" in report
+    assert "because BuiltinIPAddress is a generic" in report
     assert "IpamNamespace" not in report
 
 
@@ -260,7 +260,7 @@ def test_service_that_signs_no_checkpoints_is_a_warning(cli: CommandLine) -> Non
     cli.variables["APPLY_LEDGER_CHECKPOINT_SECONDS"] = "900"
     assert "There is no signing key" in cli.expect(0, "doctor")
     cli.expect(0, "checkpoint", "key", "new", "service")
-    assert "A worker signs them with 'service'" in cli.expect(0, "doctor")
+    assert "A worker signs checkpoints with 'service'" in cli.expect(0, "doctor")
 
 
 @pytest.mark.slow

@@ -70,7 +70,7 @@ def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
     sync_as(cli, "library", "b")
     assert "1 value is overruled" in sync_as(cli, "library", "b", "--force-conflicts")
     cli.declare()
-    assert "applying this plan removes the recorded one" in sync_as(cli, "library", "b")
+    assert "applying this plan removes the precedence" in sync_as(cli, "library", "b")
 
 
 @pytest.mark.slow

@@ -36,7 +36,9 @@ def connect(monkeypatch: pytest.MonkeyPatch, response: httpx.Response) -> ApiCli
 async def test_server_that_sends_no_version_is_asked_for_it(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
     client = connect(monkeypatch, httpx.Response(status, json=[]))
     for request in (client.get("bindings", list[object], run="r"), client.call("producer/state", object)):
-        with pytest.raises(ConfigurationError, match=f"{VERSION}, which does not fit its server's version 0.3.0"):
+        with pytest.raises(
+            ConfigurationError, match=f"{VERSION}, which is not compatible with the server's version 0.3.0"
+        ):
             await request
 
 

@@ -107,7 +107,7 @@ def test_id_of_a_reviewed_plan_does_not_approve_another_plan(scene: Scene) -> No
 
     with_plan = {"INFRAHUB_SYNC_CACHE_DIR": str(scene.ada.folder / "runs")}
     review = scene.grace.expect(0, "show", run_id, **with_plan)
-    assert "Another plan than this one" in review
+    assert "A different plan has already been committed" in review
     assert "apply-ledger approve" not in review
     assert "Different plans" in scene.grace.expect(64, "approve", run_id, *REASON, **with_plan)
     assert "different checksum" in scene.grace.expect(3, "approve", run_id, *REASON, *scene.honest_checksum)

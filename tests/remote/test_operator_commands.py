@@ -296,11 +296,11 @@ def test_client_of_another_version_is_told_both_versions(
 ) -> None:
     monkeypatch.setattr("ledger.app.backend.client.VERSION", "99.0.0")
     for command in (["status"], SYNC):
-        assert f"99.0.0, which does not fit its server's version {VERSION}" in team.cli.expect(1, *command)
+        assert f"99.0.0, which is not compatible with the server's version {VERSION}" in team.cli.expect(1, *command)
 
     headers = {"Authorization": f"Bearer {service.tokens[Role.OPERATOR]}"}
     old = httpx.post(f"{service.url}/api/v1/producer/state", json={}, headers=headers, trust_env=False)
-    assert f"0.4.0 or older, which does not fit its server's version {VERSION}" in old.json()["message"]
+    assert f"0.4.0 or older, which is not compatible with the server's version {VERSION}" in old.json()["message"]
 
 
 @pytest.mark.parametrize("command", ["sync", "commit"])

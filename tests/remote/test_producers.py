@@ -102,7 +102,7 @@ def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) 
     remote.expect(4, *command)
     assert "Resuming run" in remote.expect(4, *command)
     remote.sync()
-    assert "Nothing was tried" in remote.expect(4, *command)
+    assert "The run was not retried" in remote.expect(4, *command)
 
 
 def test_entry_does_not_prune_by_a_rule_that_only_the_producer_has(remote: CommandLine) -> None:

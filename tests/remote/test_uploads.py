@@ -175,7 +175,7 @@ async def test_publisher_does_not_follow_another_plan_that_took_its_run_id(uploa
     assert not await is_consumed(commit)
     intake = Intake(installation.settings.kafka, await installation.get_ledger(), installation.settings.declares)
     await intake.handle(encode_commit(commit), MessageLocation("t", 0, 0))
-    with pytest.raises(RefusalError, match="The intake refused"):
+    with pytest.raises(RefusalError, match="reads from Kafka refused"):
         await is_consumed(commit)
 
 

@@ -96,10 +96,10 @@ def test_earlier_mapping_keeps_its_entries_and_doctor_notes_them(trial: Trial) -
     assert "Nothing is new." in run(trial, "init", "--update")
     output = run(trial, "doctor", "netbox")
     assert "3 of 3 objects will arrive" in output
-    assert f"warn The mapping has {BACKUPS}, tenancy.contacts, which init maps only on request." in output
+    assert f"warn The mapping includes {BACKUPS}, tenancy.contacts, which init maps only on request." in output
 
-    trial.run(*shlex.split(output.partition("or confirm: `")[2].partition("`")[0]))
-    assert f"ok The mapping has {BACKUPS}, tenancy.contacts" in run(trial, "doctor", "netbox")
+    trial.run(*shlex.split(output.partition("To keep the tables, run `")[2].partition("`")[0]))
+    assert f"ok The mapping includes {BACKUPS}, tenancy.contacts" in run(trial, "doctor", "netbox")
 
 
 def test_removed_table_stays_away_until_it_is_requested_again(trial: Trial) -> None:

@@ -241,7 +241,7 @@ def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(
     checks = " ".join(trial.run(*DOCTOR).split())
     assert "Not synced yet: AcmeDevice.cost_centre." in checks
     assert "2 of 2 objects will arrive" in checks
-    assert "Map those" not in checks
+    assert "Map the values" not in checks
 
     # Only the ledger knows that a field has been removed from Infrahub, and so cannot wait.
     extension = trial.folder / "schema-extension.yml"
@@ -279,7 +279,7 @@ def test_entries_for_peers_and_nested_rows_stay_as_they_are(trial: Trial) -> Non
     (trial.folder / "sites.jsonl").write_text('{"name": "AMS"}\n')
     output = trial.run(*UPDATE)
 
-    assert "sites is left out, because the entry of AcmeSite only describes peers." in output
+    assert "sites is left out, because the mapping entry for AcmeSite is only used to look up linked objects." in output
     assert f"order: [AcmeDevice]\nschema_mapping:\n{own}" in trial.read()
     assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A1"}, "sw1b": {}}
 

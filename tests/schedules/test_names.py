@@ -22,7 +22,7 @@ from tests.support.harness.installation import NAME, Installation
 
 ENTRY = '[[sync]]\nconfig_file = "config.yml"\nschedule = "@hourly"\n'
 NAMED_ENTRY = f'{ENTRY}name = "{NAME}"\n'
-MISTAKE = f"names '{NAME}', which is only the schedule of source 'tags'"
+MISTAKE = f"names '{NAME}', which is a schedule, not a source. That schedule's source is 'tags'"
 
 
 def load(folder: Path, text: str) -> Settings:

@@ -33,7 +33,7 @@ async def migrate_database(context: Context) -> list[str]:
     if settings.dsn is not None:
         raise ConfigurationError(
             "Migrating needs an administrator's connection, but APPLY_LEDGER_ADMIN_DSN is not set.",
-            next_action="set it, or APPLY_LEDGER_ADMIN_DSN_FILE, for this command only",
+            next_action="set APPLY_LEDGER_ADMIN_DSN or APPLY_LEDGER_ADMIN_DSN_FILE for this command only",
         )
     await context.get_dsns()  # The embedded server migrates itself when it starts.
     return []
@@ -54,9 +54,9 @@ async def stop_if_started(context: Context) -> AsyncIterator[None]:
 
 @asynccontextmanager
 async def keep_running(context: Context, stop: asyncio.Event) -> AsyncIterator[None]:
-    """Start the embedded database, and again whenever it exits during the block, as it does on a full disk.
+    """Start the embedded database, and restart it whenever it exits during the block, for example on a full disk.
 
-    If that fails, set ``stop`` so that the block ends, and raise the error then. An external server is left alone.
+    If a restart fails, set ``stop`` to end the block, and then raise the error. An external server is left alone.
     """
     if context.settings.dsn is not None:
         yield
@@ -75,7 +75,7 @@ async def _restart_after_exit(context: Context, stop: asyncio.Event) -> None:
     server = get_embedded_server(context.settings)
     while not stop.is_set():
         if server.status().pid is None:
-            require_ledger(context.settings)  # An empty database must not take the place of one whose disk is gone.
+            require_ledger(context.settings)  # If the disk has disappeared, do not create an empty database instead.
             context.reporter.warning("The embedded database has stopped. Starting it again.")
             await server.ensure_running()
         await wait_unless_stopped(stop, _WATCH_INTERVAL)
@@ -107,7 +107,7 @@ async def stop_embedded(context: Context, *, force: bool = False) -> bool:
         if sessions:
             raise UnavailableError(
                 f"The embedded database is in use by {', '.join(sessions)}.",
-                next_action="stop `work`, `up` and `serve` first, because they restart it even after --force",
+                next_action="stop `work`, `up` and `serve` first, because they restart the database even after --force",
             )
     return await server.stop()
 

@@ -1,4 +1,8 @@
-"""Checks of an installation. Each does what a sync or a worker would do, but only reads, and reports the error."""
+"""The ``doctor`` command, which checks that an installation is set up correctly.
+
+Each check performs a step that a sync or a worker depends on, such as connecting to Infrahub, and reports any error.
+The checks only read data.
+"""
 
 from __future__ import annotations
 
@@ -87,7 +91,7 @@ class CheckResult(BaseModel):
 
 
 Results = AsyncIterator[CheckResult]
-"""The checks of one subject. The first error that they raise ends them, because later ones depend on earlier ones."""
+"""The checks of one subject. They stop at the first error, because later checks depend on earlier checks."""
 
 
 async def check_installation(context: Context, source: Source | None = None, *, is_selected: bool = True) -> Results:
@@ -96,7 +100,7 @@ async def check_installation(context: Context, source: Source | None = None, *, 
     Args:
         context: The installation.
         source: A sync to read in full, in order to report what its mapping leaves out.
-        is_selected: Check ``source`` instead of the destinations, syncs and receivers in the settings, not beside them.
+        is_selected: Whether to check only ``source``, and skip the destinations, syncs and receivers in the settings.
     """
     first_subjects: dict[tuple[Finding, ...], str] = {}  # A wrong token stops a destination and each of its syncs.
     for subject, checks in _list_subjects(context, source, is_selected):
@@ -106,8 +110,8 @@ async def check_installation(context: Context, source: Source | None = None, *, 
         except ApplyLedgerError as error:
             first_subject = first_subjects.setdefault(error.findings, subject)
             if first_subject != subject:
-                message = f"It has the same problem as {first_subject}."
-                advice = "Correct that, and check again."
+                message = f"This check found the same problem as {first_subject}."
+                advice = "Correct that problem, and check again."
                 yield CheckResult(subject=subject, status="warning", message=message, next_action=advice)
                 continue
             for finding in error.findings[:_MAX_FINDINGS]:
@@ -115,7 +119,7 @@ async def check_installation(context: Context, source: Source | None = None, *, 
                 yield CheckResult(subject=subject, status="failed", message=finding.message, next_action=advice)
             if omitted := error.findings[_MAX_FINDINGS:]:
                 message = f"And {format_count(len(omitted), 'more problem')}."
-                advice = "Correct those above, and check again."
+                advice = "Correct the problems above, and check again."
                 yield CheckResult(subject=subject, status="failed", message=message, next_action=advice)
 
 
@@ -159,7 +163,7 @@ def _fail(message: str, next_action: str) -> CheckResult:
 
 async def _check_settings(context: Context) -> Results:
     destinations = format_count(len(context.settings.require_destinations()), "destination")
-    yield _ok(f"They declare {destinations} and {format_count(len(context.settings.sync), 'scheduled sync')}.")
+    yield _ok(f"The settings declare {destinations} and {format_count(len(context.settings.sync), 'scheduled sync')}.")
 
 
 async def _check_destination(context: Context, destination: DestinationSettings) -> Results:
@@ -198,14 +202,14 @@ def _check_exempt_kinds(destination: DestinationSettings, schema: DestinationSch
     for kind in sorted(get_exempt_kinds(destination.require_approval)):
         if kind not in schema.kinds:
             yield _warn(
-                f"require_approval exempts nothing with a kind that the schema lacks: "
+                f"require_approval has an exemption for a kind that is not in the schema: "
                 f"{with_close_match(kind, schema.kinds)}.",
                 "Correct or remove the entry in apply-ledger.toml, and restart any worker.",
             )
         elif schema.node(kind) is None:
             members = ", ".join(sorted(schema.concrete_kinds(kind))) or "it has none"
             yield _warn(
-                f"require_approval exempts nothing with {kind}, because that is a generic.",
+                f"The require_approval exemption for {kind} has no effect, because {kind} is a generic.",
                 f"List its kinds instead ({members}) in apply-ledger.toml, and restart any worker.",
             )
 
@@ -220,7 +224,7 @@ def _check_version(version: str, url: str) -> CheckResult:
 
 
 async def _check_sync(context: Context, source: Source, *, in_depth: bool = False) -> Results:
-    """Check one sync. ``in_depth`` also checks its server, and reads both ends in full."""
+    """Check one sync. ``in_depth`` also checks its server, and reads the source and destination in full."""
     resolved = resolve_source(context.settings, source)
     yield _ok(f"Source {resolved.name!r} writes to {resolved.destination.binding}.")
     schedule = _find_schedule(context, resolved)
@@ -273,10 +277,10 @@ def _describe_unloaded_extension(waiting: WaitingParts, advice: str) -> CheckRes
 
 
 async def _read_ownership(context: Context, resolved: ResolvedSource, reader: InfrahubReader) -> Ownership:
-    """Return what tells a new field from a removed one. Without a ledger, every field is new."""
+    """Return the ownership that distinguishes new fields from removed fields. Without a ledger, every field is new."""
     if context.settings.server is not None:
         return (await read_ledger_state(context, resolved, reader)).ownership
-    # To read the whole state here would create a ledger, and record the checks that are pending.
+    # Reading the whole state here would create a ledger, and record the pending outcome checks.
     ledger = await _find_ledger(context)
     if ledger is None:
         return Ownership()
@@ -334,7 +338,9 @@ async def _check_permissions(
     purpose = _PURPOSES[delivery]
     if delivery is not None and branch.is_default and not account.allows_global("edit_default_branch"):
         message = f"The account lacks the global permission edit_default_branch, which {purpose} need."
-        problems.append(_fail(message, "Grant it to the account's role. By itself, it allows no write to an object."))
+        problems.append(
+            _fail(message, "Grant it to the account's role. This permission alone does not allow writing objects.")
+        )
     for required in iter_required_permissions(schema, kinds, delivery, is_default_branch=branch.is_default):
         denied = sorted(kind for kind in required.kinds if not account.allows(kind, required.action, required.branches))
         if denied:
@@ -352,11 +358,15 @@ def _describe_denial(required: RequiredPermission, denied: Sequence[str], delive
         names += f" and {format_count(len(omitted), 'more kind')}"
     message = f"The account may not {required.action} {names} on {_BRANCHES[required.branches]}."
     if required.only_for:
-        return _warn(message, f"Grant that to its role for {required.only_for}.")
+        return _warn(message, f"Grant this permission to the account's role for {required.only_for}.")
     writes_default_branch = required.action != "view" and required.branches is PermissionDecision.ALLOW_DEFAULT
     if delivery == "direct" and writes_default_branch:
-        return _fail(message, 'Grant that to its role, or set deliver = "proposed_change" if it should only propose.')
-    return _fail(message, "Grant that to its role.")
+        return _fail(
+            message,
+            "Grant this permission to the account's role. "
+            'If the account should only open Proposed Changes, set deliver = "proposed_change" instead.',
+        )
+    return _fail(message, "Grant this permission to the account's role.")
 
 
 @asynccontextmanager
@@ -380,7 +390,7 @@ async def _check_source(source: sources.Source, mapping: CompiledMapping, *, in_
     yield await _check_endpoints(source, mapping)
     if isinstance(source, LoggedSource):
         yield await _check_change_log(source, mapping)
-    if isinstance(source, FileSource) and not in_depth:  # The report on the mapping names them too.
+    if isinstance(source, FileSource) and not in_depth:  # The report on the mapping lists unreadable rows too.
         for result in await asyncio.to_thread(_check_rows, source, mapping):
             yield result
 
@@ -407,7 +417,7 @@ def _check_rows(source: FileSource, mapping: CompiledMapping) -> list[CheckResul
 
 
 async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> CheckResult:
-    """Check that NetBox or Nautobot can be read incrementally. A pass that cannot is only slower, and says nothing."""
+    """Check that NetBox or Nautobot can be read incrementally. Otherwise passes silently fall back to full reads."""
     try:
         await asyncio.to_thread(source.change_log.read_cursor)
     except FullReadRequiredError as error:
@@ -419,8 +429,8 @@ async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> C
     unlogged = [name for name in endpoints if not source.is_logged(name)]
     if unlogged:
         return _warn(
-            f"Every pass reads all of {', '.join(unlogged)}, because the change log does not cover what is mapped.",
-            "If passes take too long, map these endpoints in a sync of their own that runs less often.",
+            f"Every pass reads all of {', '.join(unlogged)}, because the change log does not cover the mapped data.",
+            "If passes take too long, map these endpoints in a separate sync that runs less often.",
         )
     if isinstance(source, NetBoxSource) and not await asyncio.to_thread(source.read_permissions_fingerprint):
         return _ok(
@@ -440,7 +450,7 @@ def _judge_report(report: MappingReport, warnings: Sequence[str], waiting: Waiti
         yield _ok(f"{describe_offer(report.offered)} To add one, run `init --update --add TABLE`.")
     for problem in report.problems:
         yield _warn(f"{problem.message} {problem.extent}".rstrip(), format_sentence(problem.next_action))
-    advice = "Load the schema extension, and check again." if waiting else "Map those that you need."
+    advice = "Load the schema extension, and check again." if waiting else "Map the values that you need."
     for heading, lines in report.list_lost_values().items():
         yield _warn(f"{heading}: {'; '.join(lines)}.", advice)
     for warning in warnings:
@@ -448,15 +458,15 @@ def _judge_report(report: MappingReport, warnings: Sequence[str], waiting: Waiti
 
 
 def _judge_requests(loaded: LoadedConfiguration) -> Iterator[CheckResult]:
-    """Note the mapped endpoints that ``init`` maps only on request. Warn of those that an earlier one took unasked."""
+    """Report the mapped endpoints that are opt-in. Warn if an earlier ``init`` mapped them without being asked."""
     catalog = load_catalog(loaded.config.source.name)
     mapped = {normalize_endpoint(entry.mapping) for entry in loaded.config.schema_mapping if entry.mapping}
     endpoints = sorted(filter(catalog.is_on_request, mapped))
     if not endpoints:
         return
     note = (
-        f"The mapping has {', '.join(endpoints)}, which init maps only on request. "
-        "They may hold personal data or secrets, and the ledger keeps every synced value for good."
+        f"The mapping includes {', '.join(endpoints)}, which init maps only on request. "
+        "These tables may hold personal data or secrets, and the ledger keeps every synced value permanently."
     )
     lock = InitLock()
     with suppress(ConfigurationError):  # A sync does not need the lock.
@@ -467,12 +477,16 @@ def _judge_requests(loaded: LoadedConfiguration) -> Iterator[CheckResult]:
         yield _ok(note)
         return
     options = " ".join(f"--add {name}" for name in unasked)
-    yield _warn(note, f"Remove their entries and the fields that refer to them, or confirm: `init --update {options}`.")
+    yield _warn(
+        note,
+        "Remove these tables, and the fields that refer to them, from the mapping. "
+        f"To keep the tables, run `init --update {options}`.",
+    )
 
 
 async def _check_receiver(receiver: NotificationSettings) -> Results:
     create_client(receiver)  # Raises if Apprise is missing or the URL is invalid.
-    yield _ok("Its URL is valid. Nothing was sent.")
+    yield _ok("The receiver's URL is valid. Nothing was sent.")
 
 
 async def _check_ledger_server(context: Context, source: Source | None) -> Results:
@@ -495,7 +509,7 @@ async def _check_ledger_server(context: Context, source: Source | None) -> Resul
     if access.expires_soon is not None:
         yield _warn(
             f"The token of {access.name} expires on {access.expires_soon:%Y-%m-%d}.",
-            "Ask the ledger's administrator for its successor, and switch to that.",
+            "Ask the ledger's administrator for a replacement token, and switch to it.",
         )
     for binding in access.unserved:
         yield _warn(f"No worker serves {binding}.", "Ask the ledger's administrator to start one.")
@@ -504,14 +518,14 @@ async def _check_ledger_server(context: Context, source: Source | None) -> Resul
 async def _check_ledger(context: Context) -> Results:
     folder = get_embedded_server(context.settings).status().folder
     if not ledger_exists(context.settings) and not is_occupied(folder) and not context.settings.kafka.is_configured:
-        yield _ok(f"There is none yet. The first plan creates it in {folder}.")
+        yield _ok(f"There is no ledger yet. The first plan creates it in {folder}.")
         return
     ledger = await context.get_existing_ledger()  # Connecting checks the schema and the durability settings.
     yield _ok(f"Connected to {describe_ledger(context.settings)}.")
     if tables := await ledger.events.find_unguarded_tables():
         yield _fail(
             f"The append-only triggers of {', '.join(tables)} are disabled or altered.",
-            "Run `apply-ledger verify`, find out who changed them, and enable them again as the owner.",
+            "Run `apply-ledger verify`, find out who changed the triggers, and re-enable them as the database owner.",
         )
     for head in select_highest(await context.witness.find_lost_heads(ledger)):
         loss = head.build_error()
@@ -546,12 +560,12 @@ async def _check_tokens(context: Context) -> Results:
             command = shlex.join(["apply-ledger", "token", "create", token.name, *options])
             yield _warn(
                 f"The token {token.token_id} of {token.name!r} expires on {token.expires_at:%Y-%m-%d}.",
-                f"Create its successor with `{command} --expires-in DAYS`, and switch to that.",
+                f"Create a replacement with `{command} --expires-in DAYS`, and switch to the new token.",
             )
 
 
 async def _check_source_names(context: Context, source: Source | None) -> Results:
-    """Warn about the names in precedences, scopes and tokens that neither a sync's file nor the ledger has."""
+    """Warn about source names in precedences, scopes and tokens that appear in no sync's file or ledger record."""
     settings = context.settings
     known = {name for entry in settings.sync if (name := entry.read_source_name())}
     if source is not None:
@@ -576,8 +590,8 @@ async def _check_source_names(context: Context, source: Source | None) -> Result
     for place, names in places.items():
         for name in sorted(names - known):
             yield _warn(
-                f"{place} names a source that neither a sync nor the ledger has: {with_close_match(name, known)}.",
-                "Use the name in the sync's file, unless this source has yet to run.",
+                f"{place} names an unknown source: {with_close_match(name, known)}.",
+                "Use the name from the sync's configuration file. Ignore this warning if the source has not run yet.",
             )
 
 
@@ -624,7 +638,7 @@ async def _check_checkpoints(context: Context) -> Results:
     if not is_service:
         return
     if ledger is not None and await _has_current_checkpoints(ledger):  # Another worker or a cron job may sign them.
-        yield _ok("These settings sign none, but the ledger has a current one.")
+        yield _ok("Checkpoint signing is off in these settings, but the ledger has a current checkpoint.")
         return
     yield _warn(
         "The service signs no checkpoints, so the database's owner could rewrite the log unnoticed.",
@@ -640,9 +654,11 @@ def _check_signing(key_folder: Path, checkpoint_folder: Path) -> CheckResult:
     folder = checkpoint_folder.absolute()
     nearest_existing = next(path for path in (folder, *folder.parents) if os.path.exists(path))
     if not os.access(nearest_existing, os.W_OK):
-        return _warn(f"This user cannot save checkpoints in {folder}.", "Correct its owner, or set checkpoint_dir.")
+        return _warn(
+            f"This user cannot save checkpoints in {folder}.", "Change the folder's owner, or set checkpoint_dir."
+        )
     names = ", ".join(repr(key.name) for key in keys)
-    return _ok(f"A worker signs them with {names}, and saves them in {folder}.")
+    return _ok(f"A worker signs checkpoints with {names}, and saves them in {folder}.")
 
 
 async def _has_current_checkpoints(ledger: Ledger) -> bool:

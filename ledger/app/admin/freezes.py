@@ -1,4 +1,8 @@
-"""Freezing and unfreezing a destination (ADR 0087). Neither needs a worker, or a connection to Infrahub."""
+"""Freeze and unfreeze a destination (ADR 0087).
+
+While a destination is frozen, apply-ledger starts no new writes to it. The freeze is recorded in the database, so
+neither command needs a running worker or a connection to Infrahub.
+"""
 
 from __future__ import annotations
 
@@ -25,17 +29,17 @@ class FreezeResult(View):
     """A destination after it was frozen or unfrozen."""
 
     binding: DestinationBinding
-    was_frozen: bool = Field(description="Whether it was frozen before the command.")
+    was_frozen: bool = Field(description="Whether the destination was frozen before the command.")
     freeze: Freeze | None = Field(description="The freeze that is in force now.")
-    queued_runs: list[Run] = Field(description="The runs that go on after the freeze, in the order of the queue.")
+    queued_runs: list[Run] = Field(description="The runs that will continue after the freeze ends, in queue order.")
 
 
 async def freeze_destination(context: Context, *, reason: str, target: Target = Target()) -> FreezeResult:
-    """Let no further operation start on a destination. If it is frozen already, add the caller and the reason.
+    """Prevent new operations on a destination. If it is already frozen, add the caller and reason to the freeze.
 
     Raises:
         UsageError: The reason is empty, or ``target`` does not select exactly one destination.
-        CommandRefusedError: The caller's name is unverified, and the destination requires a proven one.
+        CommandRefusedError: The caller's name is unverified, and the destination requires authentication.
     """
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()
@@ -61,11 +65,11 @@ async def unfreeze_destination(
         reason: Why the freeze ends.
         target: The destination, if there are several.
         only_mine: Keep a freeze that somebody else has set or repeated.
-        position: That of the freeze which the caller was shown. By default, the present one is lifted.
+        position: The log position of the freeze that the caller was shown. Defaults to the current freeze.
 
     Raises:
         DestinationFrozenError: The freeze stays because of ``only_mine``.
-        CommandRefusedError: It was repeated after ``position``, or the caller's name must be proven.
+        CommandRefusedError: The freeze was repeated after ``position``, or the caller must be authenticated.
         UsageError: See :func:`freeze_destination`.
     """
     validate_decision_reason(context, reason)
@@ -73,11 +77,12 @@ async def unfreeze_destination(
     binding = await _select_destination(context, target)
     binding_id = await ledger.bindings.register(binding)
     freeze = await ledger.freezes.get(binding_id)
-    queued_runs = await list_queued_runs(ledger, binding_id)  # Afterwards, a worker could be faster.
+    queued_runs = await list_queued_runs(ledger, binding_id)  # Read these first, before a worker can finish them.
     if freeze is not None:
         if only_mine and not freeze.belongs_to(await ledger.inbox.attribute(context.principal)):
             raise DestinationFrozenError(
-                freeze.describe(), next_action="ask them whether the freeze may end, then unfreeze without --only-mine"
+                freeze.describe(),
+                next_action="check with whoever froze the destination, then unfreeze without --only-mine",
             )
         await ledger.freezes.unfreeze(binding_id, context.principal, reason, position=position or freeze.position)
     return FreezeResult(binding=binding, was_frozen=freeze is not None, freeze=None, queued_runs=queued_runs)
@@ -98,7 +103,7 @@ async def list_queued_runs(ledger: Ledger, binding_id: int) -> list[Run]:
 
 
 async def _select_destination(context: Context, target: Target) -> DestinationBinding:
-    """Choose among those in the ledger and the settings. Any other is more likely a typo, which would stop nothing."""
+    """Select a destination from the ledger or the settings. An unknown one is probably a typo, so it is refused."""
     ledger = await context.get_ledger()
     url = select_url(context, target)
     matches = set()

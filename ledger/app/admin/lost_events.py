@@ -1,4 +1,9 @@
-"""Accepting that a log has lost events, after which its writers, signers and relay go on (ADR 0053)."""
+"""Record that an administrator has accepted the loss of events from a log (ADR 0053).
+
+A log can lose its newest events, for example in a database failover. When apply-ledger detects a loss, it stops
+applying plans, signing checkpoints and relaying events to Kafka for that log. This work resumes once the loss is
+accepted.
+"""
 
 from __future__ import annotations
 
@@ -21,14 +26,14 @@ async def accept_losses(
     branch: str | None = None,
     confirm: Callable[[Sequence[KnownHead]], bool] | None = None,
 ) -> list[KnownHead]:
-    """Append ``loss.accepted`` to each log that lacks a head which a process has reported, or which this host knows.
+    """Append ``loss.accepted`` to each log that has lost a head, according to this host or another process.
 
     Return the highest abandoned head of each log. ``confirm`` gets the same list first, and can decline it.
 
     Raises:
         UsageError: The reason is empty.
         NotFoundError: No selected log is known to have lost events.
-        LedgerPermissionError: The login is not a writer's.
+        LedgerPermissionError: The login does not have the writer role.
     """
     validate_reason(context, reason)
     if not reason.strip():
@@ -46,7 +51,7 @@ async def accept_losses(
         return []
 
     principal = await ledger.inbox.attribute(context.principal)
-    for head in heads:  # The first head of a log usually abandons the others, for which nothing is appended then.
+    for head in heads:  # Accepting a log's first lost head usually covers its other heads, which then need no event.
         await ledger.losses.report_lost_head(head)
         body = LossAccepted(
             head_position=head.position, head_hash=head.hash.hex(), reason=reason, **principal.to_fields()

@@ -1,4 +1,7 @@
-"""The Infrahub permissions that a sync needs. ``docs/reference/permissions.md`` lists the same ones for people."""
+"""Determine the Infrahub permissions that a sync needs.
+
+``docs/reference/permissions.md`` documents the same permissions for users.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from ledger.infrahub.permissions import ObjectAction, PermissionDecision
 
 @dataclass(frozen=True, slots=True)
 class SyncKinds:
-    """The kinds that a sync writes, those of them that it could ever delete, and those that it is set to delete."""
+    """The kinds that a sync writes, the kinds that it could delete, and the kinds that it is configured to delete."""
 
     written: Collection[str] = ()
     deletable: Collection[str] = ()
@@ -21,7 +24,7 @@ class SyncKinds:
 
 @dataclass(frozen=True, slots=True)
 class RequiredPermission:
-    """An action on some kinds and branches. ``only_for`` names the occasion, unless the sync always needs it."""
+    """A permission for an action on some kinds and branches. If it is optional, ``only_for`` says when it is needed."""
 
     action: ObjectAction
     kinds: Collection[str]

@@ -1,12 +1,13 @@
-"""A producer's access to the ledger: through its database, or through its server (ADR 0050).
+"""Ledger access for *producers*, the processes that create and commit plans (ADR 0050).
 
-``plan``, ``show``, ``commit``, ``apply``, ``sync`` and ``runs show`` are written against :class:`Backend`::
+The commands ``plan``, ``show``, ``commit``, ``apply``, ``sync`` and ``runs show`` use the :class:`Backend` interface.
+One implementation connects to the database, and the other calls the HTTP API::
 
     use case -> LocalBackend -> database
     use case -> RemoteBackend -> HTTP -> ledger.web.producers -> LocalBackend -> database
 
-These use cases run on the producer's host, which has the source and the plan files. Commands whose whole use case can
-run on the server, such as ``status`` and ``approve``, call :mod:`ledger.app.operator_backend` instead.
+These commands run on the producer's host, because that host has the source data and the plan files. Other commands,
+such as ``status`` and ``approve``, can run entirely on the server. They use :mod:`ledger.app.operator_backend` instead.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from ledger.app.lookup import find_run
 
 
 def get_backend(context: Context) -> Backend:
-    """Return the server in the settings, or else the database. A server never passes a request on to another."""
+    """Return the backend for the configured server, or else for the database. A server never forwards a request."""
     if context.settings.server is None or context.is_on_behalf:
         return LocalBackend(context)
     from ledger.app.backend.remote import RemoteBackend  # Its message types are slow to build.
@@ -29,7 +30,7 @@ def get_backend(context: Context) -> Backend:
 async def find_named_run(
     context: Context, name: str, *, checksum: str | None = None, prefer_exact: bool = False
 ) -> str:
-    """Return what ``find_run`` finds among this host's plans and the ledger's runs. This creates no ledger."""
+    """Resolve a run's name among this host's plans and the ledger's runs, without creating a ledger."""
     settings = context.settings
     has_ledger = settings.server is not None or ledger_exists(settings)
     return await find_run(

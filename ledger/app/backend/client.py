@@ -1,4 +1,8 @@
-"""The HTTP client of the ledger's server: the token, retries, and the notices and errors that come back."""
+"""The HTTP client for the apply-ledger server.
+
+The client authenticates with an API token, and retries requests during an outage. It shows the server's notices to the
+user, and converts error responses to exceptions.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +53,7 @@ _NOT_UNDERSTOOD = (httpx.codes.NOT_FOUND, httpx.codes.METHOD_NOT_ALLOWED, httpx.
 class ApiClient:
     """Sends requests to the server in the settings. Paths are relative to ``/api/v1``.
 
-    An error of the server is raised with its own class, so that callers catch it and exit as they would locally.
+    Server errors are raised with their original class, so that callers can handle them like local errors.
     Requests are repeated during an outage, so each must be safe to repeat.
 
     Args:
@@ -97,7 +101,7 @@ class ApiClient:
             raise await self._build_mismatch_error("a document that this version cannot read") from None
 
     def _report(self, notice: Notice) -> None:
-        if notice not in self._reported:  # Each look at a waiting run has the same ones.
+        if notice not in self._reported:  # Each poll of a waiting run returns the same notices.
             self._reported.add(notice)
             getattr(self._reporter, notice.level)(notice.text)
 
@@ -113,7 +117,7 @@ class ApiClient:
 
     async def _request_once(self, method: str, path: str, request: Mapping[str, Any]) -> bytes:
         response = await self._send(method, path, request)
-        # A server with this header has checked our version. An older one may have ignored the filters of a query.
+        # A server with this header has checked our version. An older server may have ignored the query's filters.
         if VERSION_HEADER not in response.headers:
             is_answered_query = method == "GET" and response.is_success
             if is_answered_query or response.status_code in _NOT_UNDERSTOOD:
@@ -131,7 +135,7 @@ class ApiClient:
 
     @cached_property
     def _client_options(self) -> dict[str, Any]:
-        return self._route.build_client_options(self._url)  # Loading the authorities is slow.
+        return self._route.build_client_options(self._url)  # Loading the CA certificates is slow.
 
     async def _send(self, method: str, path: str, request: Mapping[str, Any]) -> httpx.Response:
         headers = {VERSION_HEADER: VERSION, **self._build_authorization()}

@@ -1,4 +1,4 @@
-"""Everything that a producer asks of the ledger."""
+"""The ``Backend`` interface, which defines the ledger operations needed to create, review and commit plans."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ from producers.planner.request import LedgerState
 
 
 class StateQuery(BaseModel, frozen=True):
-    """The source that is about to be planned, and what the planner has found at its destination's address."""
+    """The source that is about to be planned, and the branch and server that the planner found at the destination."""
 
     source: SourceName
     branch: Branch
@@ -40,7 +40,7 @@ class SourceStatus(View):
     """The fingerprints of a source's last applied plan, and its runs that have not ended.
 
     Attributes:
-        is_known: Whether a schedule has the name, or a source has had it on any branch of the destination.
+        is_known: Whether the name belongs to a schedule, or was used by a source on any branch of the destination.
         waiting_runs: The runs that wait for a decision.
         queued_runs: The runs that are queued or running, in the order of the queue.
         has_uncommitted_upload: Whether a plan was uploaded since the last commit. Its own commit may be in Kafka.
@@ -54,7 +54,7 @@ class SourceStatus(View):
 
 
 class PassRecord(BaseModel, frozen=True):
-    """What a pass stores as the status of its sync. ``SyncQueries.record_pass`` describes the fields."""
+    """The status that a pass records for its sync. ``SyncQueries.record_pass`` describes the fields."""
 
     is_idle: bool = False
     error: str = ""
@@ -62,8 +62,8 @@ class PassRecord(BaseModel, frozen=True):
     problems: tuple[Problem, ...] | None = None
     warnings: tuple[str, ...] = ()
     summary: PassSummary | None = None
-    is_document: bool | None = Field(default=None, description="Null if it is not known what the source is.")
-    only_if_in_sync: bool = Field(default=False, description="Leave a sync in any other state as it is.")
+    is_document: bool | None = Field(default=None, description="Whether the source is a document, or null if unknown.")
+    only_if_in_sync: bool = Field(default=False, description="Update the status only if its state is `in_sync`.")
     is_waiting: bool = Field(default=False, description="Only mark the summary of the previous pass as outdated.")
 
 
@@ -89,7 +89,7 @@ class Backend(Protocol):
         Args:
             destination: Where the plan will go.
             query: The source, and the branch and server that have answered.
-            infrahub: How this process can ask about merges. None leaves that to the workers.
+            infrahub: The client settings for checking merges. If None, that check is left to the workers.
             apply_here: Whether this process will apply the plan if it can, and no worker serves the destination.
         """
 
@@ -97,12 +97,12 @@ class Backend(Protocol):
         """Return the status of any source, which is empty if the ledger does not know it."""
 
     async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:
-        """Return whether the ledger records that the deletes of a source wait for an approver, exempt kinds aside."""
+        """Return whether the recorded policy requires approval for a source's deletes, apart from exempt kinds."""
 
     async def find_read_times(
         self, binding: DestinationBinding, base_branch: str | None, source: str, node_keys: Sequence[str]
     ) -> Mapping[str, datetime]:
-        """Return when a source read the rows behind its last applied write of each node, by the key of the node.
+        """Return, by node key, when the source was read for its last applied write to each node.
 
         A key is a node id, or an object key in hex. For a node that the source has never written, its first run counts.
         The time is the ``source_log_time`` of that run's plan or, if it has none, its ``created_at``.
@@ -111,7 +111,7 @@ class Backend(Protocol):
     async def list_former_values(
         self, binding: DestinationBinding, base_branch: str | None, source: str, names: Sequence[RowName]
     ) -> Sequence[FormerValue]:
-        """Return what the ``update_only`` rows of a source have last stated under some names for other nodes."""
+        """Return the values that a source's ``update_only`` rows with these names last supplied for other nodes."""
 
     async def find_concurrent_run(self, binding: DestinationBinding, position: int) -> str | None:
         """Return the run in flight, or else the last one that wrote after ``position``."""
@@ -143,7 +143,7 @@ class Backend(Protocol):
     async def is_consumed(self, binding: DestinationBinding, run_id: str, message: str, body: bytes | None) -> bool:
         """Return whether a published commit is in the inbox. Raise ``RefusalError`` if the intake has refused it.
 
-        ``message`` is its ``topic/partition/offset``, and ``body`` what was published there.
+        ``message`` is the commit's ``topic/partition/offset``, and ``body`` is the published message.
         """
 
     async def wait_for_run(
@@ -156,7 +156,9 @@ class Backend(Protocol):
         *,
         may_write: bool,
     ) -> Run:
-        """Return a run once it has ended or one of the events is set, with ``already_finished`` if it had ended before.
+        """Return a run once it ends, or ``stop`` or ``detach`` is set.
+
+        The result has ``already_finished`` set if the run had ended before the call.
 
         Without ``binding``, ``target`` selects the destination. ``WaitOptions`` describes the other arguments.
         """
@@ -165,7 +167,7 @@ class Backend(Protocol):
         """Return a committed run, or the latest one of a plan that has several. Raise ``NotFoundError`` if none."""
 
     async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> Sequence[str]:
-        """Return the IDs of a few committed runs that end so in upper or lower case. One that equals it comes first."""
+        """Return a few committed run IDs with this ending, ignoring case. An exact match comes first."""
 
     async def list_earlier_runs(self, binding: DestinationBinding, run_id: str, checksum: str) -> Sequence[Run]:
         """Return the runs that a plan already has under this ID, on any branch of the binding's server."""
@@ -173,10 +175,10 @@ class Backend(Protocol):
     # The rest of a pass
 
     async def adds_to_baseline(self, binding: DestinationBinding, source: str, manifest: PlanManifest) -> bool:
-        """Return whether a plan without writes has other settings than the last applied run."""
+        """Return whether the settings of a plan without writes differ from the settings of the last applied run."""
 
     async def check_retry(self, binding: DestinationBinding, run_id: str) -> bool:
-        """Return whether applying a run again resumes it. If the run has ended early and stays so, report why."""
+        """Return whether applying a run again resumes it. If an unfinished run will not be resumed, report why."""
 
     async def resume(self, binding: DestinationBinding, run_id: str, reason: str) -> Receipt:
         """Queue a run again, with the policy of its commit."""
@@ -191,4 +193,4 @@ class Backend(Protocol):
         """Replace a source's missed nodes, given by node id. The status of its sync stays as it is."""
 
     async def find_final_runs(self, run_ids: Sequence[str]) -> Mapping[str, bool]:
-        """Return whether each of these runs has ended for good. Those that were never committed are left out."""
+        """Return whether each run has ended permanently. Runs that were never committed are omitted."""

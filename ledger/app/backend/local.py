@@ -1,4 +1,7 @@
-"""The backend of a process that has a database login. The server answers remote producers with it."""
+"""The implementation of ``Backend`` that connects directly to the ledger's database.
+
+The HTTP server also uses this implementation to answer requests from remote clients.
+"""
 
 from __future__ import annotations
 
@@ -124,9 +127,9 @@ class LocalBackend:
             return ReviewContext(stale=await check_ledger_id(ledger, manifest))
         commit = await ledger.inbox.get_run_commit(row.id, manifest.run_id)
         committed = commit is not None and commit.plan_checksum == manifest.plan_checksum
-        if commit is not None and not committed:  # Its request must not pass for that of the plan under review.
+        if commit is not None and not committed:  # Do not show another plan's approval request in this review.
             self.context.reporter.warning(
-                f"Another plan than this one has been committed as run {manifest.run_id}. Plan again for a new ID."
+                f"A different plan has already been committed as run {manifest.run_id}. Plan again to get a new ID."
             )
         stale = await find_staleness(ledger, row.id, manifest)
         review = ReviewContext(stale=stale, committed=committed, position=row.head_position)
@@ -154,7 +157,9 @@ class LocalBackend:
         row = await find_run_binding(ledger, run_id)
         stored = await ledger.plans.get_artifact(row.id, run_id)
         if stored is None:
-            raise NotFoundError(f"No writer has verified run {run_id}.", next_action="show it where it was planned")
+            raise NotFoundError(
+                f"No writer has verified run {run_id}.", next_action="run `show` on the host where the plan was created"
+            )
         artifact = await ledger.plans.read(row.id, run_id)
         if lines := await ledger.uploads.read_coverage(stored):
             files = {**artifact.raw.files, COVERAGE_FILE: b"".join(lines)}
@@ -181,7 +186,7 @@ class LocalBackend:
         ledger = await self.context.get_ledger()
         row = await ledger.bindings.get(binding)
         stored = None if row is None else await ledger.inbox.get_run_commit(row.id, run_id)
-        # Somebody else may have committed another plan under this ID. Its outcome must not pass for that of ours.
+        # Somebody else may have committed another plan under this ID. Do not mistake that commit for ours.
         if stored is not None and (body is None or stored.artifact_digest == _parse_artifact_digest(body)):
             return True
         topic, partition, offset = message.split("/")
@@ -189,7 +194,7 @@ class LocalBackend:
         if reason := await ledger.inbox.get_message_refusal(location, body):
             subject = f"the commit of run {run_id} (message {location})"
             raise RefusalError(
-                f"The intake refused {subject}.",
+                f"The worker that reads from Kafka refused {subject}.",
                 checked=subject,
                 expected="a valid commit",
                 found=reason,
@@ -212,7 +217,7 @@ class LocalBackend:
         row = row or await select_run_binding(self.context, run_id, target)
         was_pending = await write_or_follow(self.context, row, run_id, target, stop, detach, may_write=may_write)
         run = await load_run(self.context, row, run_id)
-        if not await ledger.workers.list_live():  # Any worker would remove them.
+        if not await ledger.workers.list_live():  # A running worker would remove the expired uploads itself.
             await remove_expired_uploads(self.context)
         return run.model_copy(update={"already_finished": not was_pending})
 
@@ -243,7 +248,7 @@ class LocalBackend:
         previous = await ledger.sources.get_baseline_manifest(row.id, source) if row else None
         if previous is None:
             return False
-        if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed new ones.
+        if manifest.source_fingerprints != previous.source_fingerprints:  # The pass has confirmed the change.
             return True
         # Outdated attributes would cause false drift. Missing ones can wait, so an upgrade alone commits nothing.
         if previous.row_set_attributes not in (None, manifest.row_set_attributes):
@@ -309,9 +314,9 @@ def _merge_summaries(record: PassRecord, last: PassSummary) -> PassSummary | Non
         return None
     summary = record.summary or last
     updates: dict[str, object] = {"is_document": is_document}
-    if summary.pass_id == last.pass_id:  # It may outlast the pass that waited.
+    if summary.pass_id == last.pass_id:  # This pass may end after a waiting pass has marked it as outdated.
         updates["is_outdated"] = last.is_outdated
-    if summary.duration is None:  # The pass has not ended, so the figures are still those of the one before.
+    if summary.duration is None:  # The pass has not ended, so keep the figures from the previous pass.
         updates.update(duration=last.duration, runs=last.runs)
     return summary.model_copy(update=updates)
 
@@ -331,7 +336,7 @@ async def _find_rejected_targets(approvals: ApprovalQueries, binding_id: int, ap
 
 
 async def find_staleness(ledger: Ledger, binding_id: int, manifest: PlanManifest) -> list[Finding]:
-    """Return the findings with which the plan's own destination would refuse it as stale. An applied plan has none."""
+    """Return the reasons why the plan's destination would refuse it as stale. An applied plan is never stale."""
     if manifest.source is None or manifest.destination_binding is None:
         return []
     if foreign := await check_ledger_id(ledger, manifest):

@@ -1,8 +1,11 @@
-"""The JSON that a server sends to a remote backend.
+"""The JSON responses that the apply-ledger server sends to remote clients.
 
-Most results travel as they are. A ``LedgerState`` would be too large for that: 100,000 waiting changes all refer to the
-same approval, and parsed ownership takes more memory than the inventory. So its message has each shared value once, and
-keeps the ownership of each object as the text that the database has.
+Most results are serialised directly. The exception is ``LedgerState``, which contains the ledger data that the planner
+needs. This data can be very large, so its message saves space in two ways:
+
+* Shared values are sent only once. For example, 100,000 waiting changes can all refer to the same approval request.
+* Each object's ownership record is sent as unparsed text from the database. Parsed records would use more memory than
+  the inventory itself.
 """
 
 from __future__ import annotations
@@ -44,7 +47,7 @@ to_json = TypeAdapter(object).dump_json
 """Encodes any mix of models, dataclasses and plain values."""
 
 NOTICE_HEADER = "Apply-Ledger-Notice"
-"""Has a notice as its level and its percent-encoded text, where the body of a response is not an ``Answer``."""
+"""The header that carries a notice's level and percent-encoded text, if the response body is not an ``Answer``."""
 
 
 class Notice(View):
@@ -55,7 +58,7 @@ class Notice(View):
 
 
 class Answer(View, Generic[T]):
-    """The result of a request, and what the server has reported while it worked on it."""
+    """The result of a request, and the notices that the server reported while handling it."""
 
     result: T
     notices: list[Notice]
@@ -64,23 +67,25 @@ class Answer(View, Generic[T]):
 class UploadResult(View):
     """The acknowledgement of an upload."""
 
-    commit: PlanCommit = Field(description="The commit to publish: as uploaded, but with any alias resolved.")
+    commit: PlanCommit = Field(description="The commit to publish to Kafka, with any destination alias resolved.")
     binding_id: int | None
-    receipt: Receipt | None = Field(description="null if the commit is still to be published.")
+    receipt: Receipt | None = Field(description="Null if the client must still publish the commit to Kafka.")
 
 
 class Access(View):
-    """What a server says about itself and about the caller's token."""
+    """The server's version, and the access that the caller's token grants."""
 
     version: str
     name: str
     may_commit: bool
     unserved: list[DestinationBinding] = Field(description="The caller's destinations that have no worker.")
-    expires_soon: datetime | None = Field(default=None, description="The token's expiry, if `doctor` warns of it.")
+    expires_soon: datetime | None = Field(
+        default=None, description="The token's expiry time, if the token must be replaced soon."
+    )
 
 
 class RunProgress(View):
-    """A look at a run that a producer waits for. ``done`` counts operations."""
+    """The progress of a run. ``done`` is the number of finished operations."""
 
     binding_id: int
     is_pending: bool
@@ -97,16 +102,18 @@ class StoredPlan(View):
 class RunPage(Page[Run]):
     """One page of runs."""
 
-    total: int | None = Field(default=None, description="With `count`: the number of all runs, whatever the filters.")
+    total: int | None = Field(
+        default=None, description="The total number of runs, ignoring filters. Set only if `count` was requested."
+    )
 
 
 class PackedPlan(View):
-    """A plan that the server has made for its caller, who reviews and uploads it like any other."""
+    """A plan that the server has created for a client. The client reviews and uploads it like any other plan."""
 
     model_config = ConfigDict(ser_json_bytes="base64", val_json_bytes="base64")
 
     plan: Plan
-    files: dict[str, bytes] = Field(description="The files of its run directory, by relative path.")
+    files: dict[str, bytes] = Field(description="The files in the plan's run directory, by relative path.")
 
     @classmethod
     def pack(cls, plan: Plan) -> Self:
@@ -199,7 +206,7 @@ def _map_nodes(groups: Iterable[tuple[T, list[str]]]) -> dict[str, T]:
 
 
 class _Codec(NamedTuple):
-    """How a field of the state travels."""
+    """The encoding of one field of the state."""
 
     message_type: Any
     encode: Callable[[Any], Any]
@@ -219,18 +226,18 @@ _CODECS = {
     "outgoing_keys": _Codec(list[tuple[Approval, list[str]]], _group_nodes, _map_nodes),
 }
 
-# The fields are derived from the classes, so that a new one cannot be left behind. A producer of another version fails
-# on a missing or unknown field, instead of planning without it.
+# The fields are derived from the classes, so that a new field cannot be forgotten. A producer of a different version
+# fails on a missing or unknown field, instead of planning without that field.
 _DECISION_TYPES = get_type_hints(Decisions)
 _FIELD_TYPES = get_type_hints(LedgerState) | _DECISION_TYPES
 _FIELD_TYPES |= {name: codec.message_type for name, codec in _CODECS.items()}
-del _FIELD_TYPES["decisions"]  # Its fields travel beside the others.
+del _FIELD_TYPES["decisions"]  # Its fields are sent at the top level.
 del _FIELD_TYPES["past_writes"], _FIELD_TYPES["list_former_values"]  # Functions become further requests.
 _StateFields = create_model("StateFields", __config__=ConfigDict(extra="forbid", defer_build=True), **_FIELD_TYPES)
 
 
 class StateMessage(View):
-    """A ``LedgerState``. The deleted nodes are those of its ``past_writes``, if it has any."""
+    """A serialised ``LedgerState``. The deleted nodes come from its ``past_writes``, if present."""
 
     state: _StateFields
     deleted: set[str] | None

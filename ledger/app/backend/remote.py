@@ -1,4 +1,7 @@
-"""The backend of a producer that has only the URL of a server and a token. ``ledger.web.producers`` answers it."""
+"""The implementation of ``Backend`` that reaches the ledger through the HTTP API.
+
+The client needs only the server's URL and an API token. The matching routes are in ``ledger.web.producers``.
+"""
 
 from __future__ import annotations
 
@@ -210,7 +213,7 @@ class RemoteBackend:
 
 
 def _split_names(names: Sequence[RowName]) -> Iterator[list[RowName]]:
-    """Yield batches that the server accepts. A count would not do, because one name can have many members."""
+    """Yield batches that the server accepts. The limit is in bytes, because one name can have many members."""
     batch, size = [], 0
     for name in names:
         batch.append(name)

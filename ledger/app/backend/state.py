@@ -1,4 +1,4 @@
-"""Reading from the database what the planner needs to know."""
+"""Read the ledger data that the planner needs, such as field ownership, policies and pending approvals."""
 
 from __future__ import annotations
 
@@ -82,7 +82,7 @@ async def read_state(
 
 
 async def _read_baseline(sources: SourceQueries, rows: Sequence[BindingRow | None], source: str) -> PlanManifest | None:
-    """Return a source's last applied plan in the first binding that has one. A new branch has the default branch's."""
+    """Return a source's last applied plan from the first binding that has one, so that a new branch inherits it."""
     for row in rows:
         baseline = None if row is None else await sources.get_baseline_manifest(row.id, source)
         if baseline is not None:
@@ -106,7 +106,9 @@ async def _read_releases(
     releases = await ledger.ownership.read_releases(base.id) if base else {}
     if row is not None:
         for node_id, release in (await ledger.ownership.read_releases(row.id)).items():
-            if node_id not in ownership.inherited:  # Otherwise it is that of an earlier branch with the same name.
+            if (
+                node_id not in ownership.inherited
+            ):  # Otherwise the release is from an earlier branch with the same name.
                 releases[node_id] = release
     if not releases:
         return Releases()
@@ -142,7 +144,7 @@ async def _add_earlier_runs(state: LedgerState, ledger: Ledger, row: BindingRow,
         proposed_claims=await ledger.proposals.find_proposed_claims(row.id, source),
         outgoing_keys=lifted_keys | await _find_outgoing_keys(ledger.approvals, row.id, source, others),
         requested_claims={change.target: change.approval.request.source for change in others if change.claims_node},
-        # A revert waits under the name of the source, whose passes say nothing about it.
+        # A revert waits under the source's name, but the source's passes do not affect it.
         waiting=[change for change in waiting if change.approval.request.reverts is None],
         waiting_claims=[claim for claim in waiting_claims if claim.approval.request.reverts is None],
         waiting_targets=await ledger.approvals.find_waiting_targets(row.id, source),
@@ -167,7 +169,7 @@ def _find_transferred_runs(rejected: Sequence[HeldItem], source: str, transfers:
 
 
 def _is_rejected_for_dropped_row(change: HeldChange, ownership: Ownership, transfers: TransferHistory) -> bool:
-    """Return whether a rejected update is kept only in case its row returns. It is then in no other source's way."""
+    """Return whether a rejected update is kept only in case its row returns. Such an update blocks no other source."""
     if not change.is_rejected or change.change.action != "update":
         return False
     owned = ownership.objects.get(change.target)
@@ -190,7 +192,7 @@ async def _list_changes_of_others(
 async def _find_outgoing_keys(
     approvals: ApprovalQueries, binding_id: int, source: str, changes_of_others: Sequence[HeldChange]
 ) -> dict[str, Approval]:
-    """Return the requests of other sources to rename or delete a node, by its id. A rename may wait as a claim."""
+    """Return other sources' requests to rename or delete nodes, by node id. A rename may wait as a claim."""
     requests: dict[str, Approval] = {}
     for other in {approval.request.source for approval in await approvals.list_pending(binding_id)} - {source}:
         claims = await approvals.list_waiting_claims(binding_id, other)
@@ -219,8 +221,9 @@ async def read_ownership(
 ) -> Ownership:
     """Return the current ownership of a destination's objects, with the precedence that its writer will use.
 
-    That is the one that a worker has declared, or else the one in the settings. If they have none, it is the recorded
-    one, unless this process will be the writer and remove it. The result then has none, and the user is warned.
+    A precedence that a worker has declared comes first, then the precedence in the settings, then the recorded
+    precedence. If this process will be the writer and will remove the recorded precedence, the result has no precedence
+    and the user is warned.
 
     Args:
         context: The installation.
@@ -252,7 +255,7 @@ async def read_ownership(
         return replace(ownership, precedence=declared)
     if ownership.precedence.source_names and apply_here and await _will_record_precedence(context, row):
         context.reporter.warning(
-            "These settings have no precedence, so applying this plan removes the recorded one. "
+            "These settings define no precedence, so applying this plan removes the precedence recorded in the ledger. "
             "To keep it, use the apply-ledger.toml that has [destination.precedence]."
         )
         return replace(ownership, precedence=Precedence())
@@ -260,8 +263,8 @@ async def read_ownership(
 
 
 async def _will_record_precedence(context: Context, row: BindingRow | None) -> bool:
-    """Return whether applying a plan here replaces the recorded precedence by that of the settings, even by none."""
-    if not context.settings.restricts_destinations:  # There is no [[destination]], and only that sets a policy.
+    """Return whether applying a plan here overwrites the recorded precedence, even if the settings define none."""
+    if not context.settings.restricts_destinations:  # Only a [[destination]] entry sets a policy.
         return False
     ledger = await context.get_ledger()
     return row is None or not await ledger.workers.is_served(row)

@@ -1,4 +1,7 @@
-"""Whether a client fits its server. Both send their version in a header, except for releases up to 0.4.0."""
+"""Check that a client and its server run compatible versions of apply-ledger.
+
+Each side sends its version in an HTTP header. Releases up to 0.4.0 do not send this header.
+"""
 
 from __future__ import annotations
 
@@ -12,14 +15,14 @@ VERSION_HEADER = "Apply-Ledger-Version"
 
 
 def is_compatible(other: str) -> bool:
-    """Return whether another version has the same routes and models as this one: 1.2.0 fits 1.2.3, but not 1.3.0."""
+    """Return whether another version has the same routes and models. For example, 1.2.0 matches 1.2.3, not 1.3.0."""
     return other.split(".")[:2] == VERSION.split(".")[:2]
 
 
 def build_version_error(*, client: str, server: str) -> ConfigurationError:
-    """Return the error for a client that does not fit its server."""
+    """Return the error for a client that is incompatible with its server."""
     client, server = shorten_text(client, 40), shorten_text(server, 40)
     return ConfigurationError(
-        f"This client has apply-ledger {client}, which does not fit its server's version {server}.",
+        f"This client has apply-ledger {client}, which is not compatible with the server's version {server}.",
         next_action="install the server's version of apply-ledger here",
     )

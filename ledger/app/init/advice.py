@@ -1,9 +1,14 @@
-"""Advice for a file that does not clearly fit the schema (ADR 0039).
+"""Suggest ``init`` options when a data file does not clearly match the Infrahub schema (ADR 0039).
 
-The name of ``get_ports.csv`` says that it lists physical interfaces, so only that kind is tried, and advised if it
-works. The name of ``kit.csv`` says no kind. It is advised as devices if its rows match existing ones, or if it has both
-a host name and a column such as ``Serial``. Any text can be a name, so a command that merely runs proves nothing.
-Otherwise the user gets the columns, and the kinds that the headings mention.
+Any text is valid as an object's name, so a mapping to the wrong kind can succeed. This module therefore suggests a kind
+only when there is evidence for that kind:
+
+* The file name ``get_ports.csv`` indicates physical interfaces. Only that kind is tried, and it is suggested if the
+  mapping succeeds.
+* The file name ``kit.csv`` indicates no kind. The device kind is suggested if the rows match existing devices. It is
+  also suggested if the file has both a host name column and a typical device column, such as ``Serial``.
+
+Without such evidence, the error lists the file's columns and any kinds that are mentioned in the column headings.
 """
 
 from __future__ import annotations
@@ -40,7 +45,7 @@ class AdvisedError(ConfigurationError):
 
     Attributes:
         comparison: Lines with the columns of each file, and the fields of its likely kinds.
-        choices: Those that work, if headers or existing objects support any.
+        choices: Options that work and that the headers or existing objects support, if there are any.
     """
 
     def __init__(
@@ -52,7 +57,7 @@ class AdvisedError(ConfigurationError):
 
 
 def check_added(added: Mapping[str, str], inputs: ScaffoldInputs) -> None:
-    """Raise ``UsageError`` if ``--add`` names no table that a server offers, or a wrong field for a file's column."""
+    """Raise ``UsageError`` if ``--add`` names a table that the server does not offer, or an invalid field."""
     if inputs.inventory.has_files:
         _require_known_fields(added, inputs.schema)
     else:
@@ -64,13 +69,13 @@ def _require_offered_tables(added: Mapping[str, str], inventory: Inventory) -> N
     for name, field in added.items():
         if inventory.find_name(name) not in offered:
             raise UsageError(
-                f"{inventory.catalog.title} offers no table {with_close_match(name, offered)} on request.",
-                next_action="give --add a table that init or doctor lists; other tables and columns need no --add",
+                f"{inventory.catalog.title} has no optional table {with_close_match(name, offered)}.",
+                next_action="use --add only for the optional tables that `init` or `doctor` lists",
             )
         if field:
             raise UsageError(
-                f"{name} is a table, so it has no field.",
-                next_action=f"give --add only the table, or choose its kind with `--pair {name}=KIND`",
+                f"{name} is a table, so it cannot be mapped to a field.",
+                next_action=f"pass only the table's name to --add, or choose its kind with `--pair {name}=KIND`",
             )
 
 
@@ -85,14 +90,14 @@ def _require_known_fields(added: Mapping[str, str], schema: Schema) -> None:
             hint = f" (did you mean {close}?)" if close else ""
             raise UsageError(
                 f"The schema has no field {field!r}{hint}.",
-                next_action=f"correct it, or give --add only {column!r} for a new field",
+                next_action=f"correct the field name, or pass only {column!r} to --add to create a new field",
             )
 
 
 async def advise(
     error: NoFitError, header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices
 ) -> ConfigurationError:
-    """Return the error to show, with the choices that the headers or the existing objects support, if those work."""
+    """Return the error to show, with any working choices that the headers or the existing objects support."""
     if all(map(is_built_in, inputs.schema.kinds)):
         return ConfigurationError(error.message, next_action="load a schema, because Infrahub has none")
     tables = [table for table in list_tables(inputs.inventory) if _get_pair(choices, table) != NO_KIND]
@@ -117,15 +122,15 @@ async def advise(
         advice = "check the kind and the columns in this command, and run it"
         return AdvisedError(error.message, advice, comparison, working)
     if error.problem_code == UnresolvedReferenceError.code:
-        advice = "sync the objects that it refers to first, or give init a folder that has their file too"
+        advice = "sync the referenced objects first, or run init on a folder that also has a file of those objects"
         return AdvisedError(error.message, advice, comparison)
     unpaired = [table for table in tables if not _get_pair(choices, table)]
     if not unpaired:
-        advice = "name the field of a column with `--add COLUMN=FIELD`, above all for the columns that identify a row"
+        advice = "map columns to fields with `--add COLUMN=FIELD`, especially the columns that identify a row"
         return AdvisedError(error.message, advice, comparison)
     advice = (
-        f"name the kind with `--pair {shlex.quote(unpaired[0].endpoint + '=KIND')}`, and the field of a column with "
-        "`--add COLUMN=FIELD`. As KIND, `new` gives the file a kind of its own"
+        f"name the kind with `--pair {shlex.quote(unpaired[0].endpoint + '=KIND')}`, and map columns to fields with "
+        "`--add COLUMN=FIELD`. To create a new kind for the file, use `new` as the KIND"
     )
     return AdvisedError(error.message, advice, comparison)
 
@@ -208,7 +213,7 @@ async def _recognise_rows(
 
 
 def _propose_updates(entries: Sequence[DraftEntry], inputs: ScaffoldInputs, choices: Choices) -> list[Choices]:
-    """Return choices that give something to write to a file whose rows match existing objects."""
+    """Return choices that would make a file write something, given that its rows match existing objects."""
     main = entries[0]
     proposals = []
     for nested in list_nested_tables(main.table, main.rows) if len(entries) == 1 else ():
@@ -240,7 +245,7 @@ def _name_identifiers(entry: DraftEntry, inputs: ScaffoldInputs) -> dict[str, st
 
 
 async def _try_choices(header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices) -> Sequence[DraftEntry]:
-    """Return the entries that files get with some choices. There are none if ``init`` would fail."""
+    """Return the entries that these choices generate for the files, or an empty list if ``init`` would fail."""
     try:
         scaffold = await build_scaffold(header, inputs, choices)
     except ApplyLedgerError:
@@ -254,7 +259,7 @@ async def _try_choices(header: Mapping[str, Any], inputs: ScaffoldInputs, choice
 async def require_unambiguous_columns(
     scaffold: Scaffold, header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices
 ) -> None:
-    """Raise ``AdvisedError`` if one column has the name of a field, but another seems to have its values."""
+    """Raise ``AdvisedError`` if one column is named after a field, but another column seems to contain the values."""
     preferred = await _prefer_alternatives(scaffold.files, header, inputs, choices)
     if preferred is None:
         return
@@ -269,7 +274,7 @@ async def require_unambiguous_columns(
 async def _prefer_alternatives(
     entries: Sequence[DraftEntry], header: Mapping[str, Any], inputs: ScaffoldInputs, choices: Choices
 ) -> Choices | None:
-    """Return choices that give each alternative its field, if there is any and that works."""
+    """Return choices that map each alternative column to its field, or None if there are none or the mapping fails."""
     added = {}
     for entry in entries:
         for field, _, alternative in _list_alternatives(entry):
@@ -308,7 +313,7 @@ def _is_better_name(entry: DraftEntry, column: Column, alternative: Column) -> b
 
 
 def _is_better_type(entry: DraftEntry, field: str, column: Column, alternative: Column) -> bool:
-    """Return whether a "type" may only be a class such as "physical", because a "model" tells as many rows apart."""
+    """Return whether a "model" column is at least as specific as a "type" column, which may just say "physical"."""
     nouns = load_vocabulary().loose_kinds.get(field.replace("_", " "), ())
     endings = tuple(stem(noun + suffix) for noun in nouns for suffix in ("", " name"))
     if not stem(column.name).endswith(stem("type")) or not stem(alternative.name).endswith(endings):
@@ -332,8 +337,9 @@ def _collect_texts(entry: DraftEntry, column: Column) -> set[str]:
 def propose_addition(scaffold: Scaffold, entry: DraftEntry, column: Column) -> str:
     """Return the argument of ``--add`` for a column that is not mapped.
 
-    Beside ``Cabinet``, a column ``Location`` is named after a link that is taken. If the racks have only a placeholder
-    for their site, it is proposed as ``Location=site``. Its name alone would give it a new attribute.
+    Suppose that a file has the columns ``Cabinet`` and ``Location``, and ``Cabinet`` is already mapped to the
+    ``location`` link. If the racks have only a placeholder for their site, the result is ``Location=site``. Passing
+    just ``Location`` would create a new attribute instead.
     """
     for link in entry.fields.values():
         if stem(link.name) != stem(column.name):
@@ -346,7 +352,7 @@ def propose_addition(scaffold: Scaffold, entry: DraftEntry, column: Column) -> s
 
 
 def _format_column(table: Table, column: str, inputs: ScaffoldInputs) -> str:
-    """Return a column as ``--add`` takes it. Other files may have one of the same name."""
+    """Format a column for ``--add``, with its file if other files could have a column with the same name."""
     return f"{table.endpoint}:{column}" if len(inputs.inventory.counts) > 1 else column
 
 

@@ -1,7 +1,8 @@
-"""The name of a new sync, and the names of its files.
+"""Choose the name of a new sync, and the names of its files.
 
-All ownership rests on the name. Two syncs that share one are a single source to the ledger, so each overwrites and
-deletes what the other has. A name is therefore derived from where the data is, and is refused if it is in use:
+The ledger records ownership under the sync's name. If two syncs had the same name, the ledger would treat them as one
+source, and they would overwrite and delete each other's data. The default name is therefore derived from the location
+of the data, as the table shows. ``init`` refuses a derived name that is already in use.
 
 =====================================  ==================
 Source                                 Name
@@ -86,12 +87,12 @@ def require_valid_name(name: str) -> None:
     except ValidationError:
         raise UsageError(
             f"{name!r} cannot be the name of a sync.",
-            next_action="start with a letter or a digit, and use up to 128 of those, dots, hyphens and underscores",
+            next_action="use up to 128 letters, digits, dots, hyphens and underscores, starting with a letter or digit",
         ) from None
 
 
 async def require_unused_name(context: Context, name: str, folder: Path, binding: DestinationBinding) -> None:
-    """Refuse a derived name that a file in the folder has, or that the ledger knows. This creates no ledger.
+    """Refuse a derived name that is already used in the folder or in the ledger. This creates no ledger.
 
     Raises:
         ConfigurationError: The name is in use.
@@ -102,7 +103,7 @@ async def require_unused_name(context: Context, name: str, folder: Path, binding
             update = shlex.join(["apply-ledger", "init", "--update", "--config-file", str(path)])
             raise ConfigurationError(
                 f"{path} already has a sync named '{name}'.",
-                next_action=f"add what is new to it with `{update}`, or name another source with --name",
+                next_action=f"update that sync with `{update}`, or choose a different name with --name",
             )
     if has_ledger(context) and (await get_backend(context).read_source(binding, name)).is_known:
         raise ConfigurationError(
@@ -128,7 +129,7 @@ def list_syncs(folder: Path) -> dict[Path, str]:
 
 
 def choose_config_file(name: str) -> Path:
-    """Return the file for a new sync in the current folder: ``config.yml``, or one of its own name if that exists."""
+    """Return the file for a new sync: ``config.yml`` or, if that exists, a file that is named after the sync."""
     if not os.path.lexists(DEFAULT_CONFIG_FILE):
         return DEFAULT_CONFIG_FILE
     own = Path(f"{name}.yml")
@@ -137,7 +138,7 @@ def choose_config_file(name: str) -> Path:
 
 
 def choose_extension_file(config_file: Path) -> Path:
-    """Return the file for the schema extension of a new sync. Only the first of a folder gets the short name."""
+    """Return the file for a new sync's schema extension. Only the first sync in a folder gets the short name."""
     shared = config_file.with_name(EXTENSION_FILE)
     has_other_sync = bool(list_syncs(config_file.parent))
     if not has_other_sync or (config_file.name == DEFAULT_CONFIG_FILE.name and not os.path.lexists(shared)):

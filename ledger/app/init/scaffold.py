@@ -1,4 +1,4 @@
-"""Writing the first configuration of a sync, and reporting what a configuration leaves out."""
+"""Write the initial configuration of a sync, and report any source data that a configuration does not map."""
 
 from __future__ import annotations
 
@@ -55,15 +55,15 @@ class InitOptions:
     Attributes:
         source: The name of a built-in source that can list its endpoints.
         settings: The source's settings. They are written to the file, so they must not include credentials.
-        name: The name of the sync, which may then be in use. The default is derived from where the data is.
+        name: The name of the sync. An explicit name may already be in use. The default comes from the data's location.
         config_file: The file to create, with the extension beside it. The default is ``config.yml`` or, if that exists,
             a file with the name of the sync.
-        url, branch: The destination. The defaults are those of a document.
+        url, branch: The destination. The defaults are the same as for a document.
         can_extend: Whether the configuration may depend on a schema extension.
         pairs: The kind, ``new`` or ``none`` for some tables, by their name or endpoint. The others are guessed.
         creates: Whether a file gets an ordinary entry even if most of its rows match existing objects.
         added: The columns of files to map besides those that clearly fit, each with its field or an empty text.
-            For a server, these are the endpoints that are only mapped on request. A pair requests one too.
+            For a server, these are the opt-in endpoints to map. An endpoint in ``pairs`` is also opted in.
         file: The only file of the source's directory to read. By default, all are read.
     """
 
@@ -120,8 +120,9 @@ def detect_format(path: Path) -> str:
         )
     if not formats:
         raise UsageError(
-            f"No suffix shows the format of {path}.",
-            next_action=f"save the data as one of {', '.join(_FORMATS)}; for a folder of hosts, add --source json",
+            f"The format of {path} cannot be determined from file extensions.",
+            next_action=f"save the data as one of {', '.join(_FORMATS)}; "
+            "for a folder with one JSON file per host, add --source json",
         )
     return formats.pop()
 
@@ -217,7 +218,7 @@ async def _choose_name_and_file(
 
 
 class OtherOwners:
-    """Asks the ledger which fields belong to other sources than ``name``. Without a ledger, none does."""
+    """Looks up the fields that are owned by sources other than ``name``. Without a ledger, there are no such fields."""
 
     def __init__(self, context: Context, binding: DestinationBinding, name: str) -> None:
         self._context = context
@@ -226,11 +227,11 @@ class OtherOwners:
         self._has_ledger = naming.has_ledger(context)
 
     async def read(self, node_ids: Collection[str]) -> dict[str, dict[str, str]]:
-        """Return the owner of each such field, by node id."""
+        """Return the owner of each field that another source owns, by node id."""
         return {node_id: owners async for node_id, _, owners in self._iter_owners(node_ids)}
 
     async def count(self, fields: Mapping[str, Sequence[str]]) -> dict[str, Counter[str]]:
-        """Count them among the given fields of some nodes, by ``Kind.field`` and owner."""
+        """Count the given fields that other sources own, by ``Kind.field`` and owner."""
         owned: dict[str, Counter[str]] = defaultdict(Counter)
         async for node_id, kind, owners in self._iter_owners(fields):
             for name in owners.keys() & fields[node_id]:
@@ -263,8 +264,7 @@ async def open_inputs(
 ) -> AsyncIterator[ScaffoldInputs]:
     """Yield the source and the destination as scaffolding reads them, and close both on exit.
 
-    Of the endpoints that are only mapped on request, the source then has the ``requested`` ones. ``markers`` are
-    the cells of a file that mean "unknown".
+    ``requested`` lists the opt-in endpoints to include. ``markers`` are the cell values that mean "unknown".
 
     Raises:
         ApplyLedgerError: The source or the destination cannot be read.
@@ -294,7 +294,7 @@ def _require_no_other_extension(path: Path, text: str) -> None:
     is_identical = path.is_file() and path.read_bytes() == text.encode()
     if os.path.lexists(path) and not is_identical:
         raise ConfigurationError(
-            f"{path} already exists, and has other content.",
+            f"{path} already exists with different content.",
             next_action="remove it if no configuration needs it, or choose another folder with --config-file",
         )
 
@@ -303,7 +303,7 @@ def _require_new(path: Path) -> None:
     if os.path.lexists(path):
         raise ConfigurationError(
             f"{path} already exists.",
-            next_action="add what is new to a configuration with --update, or choose another file with --config-file",
+            next_action="extend the existing configuration with --update, or choose another file with --config-file",
         )
 
 
@@ -348,7 +348,7 @@ async def report_on_mapping(
     reader: InfrahubReader,
     monitor: ColumnMonitor,
 ) -> MappingReport:
-    """Read both ends in full, and return what a sync would bring and leave out. Nothing is saved."""
+    """Read the whole source and destination, and report what a sync would import and omit. Nothing is saved."""
     config = loaded.config
     endpoints = {entry.endpoint for entry in mapping.entries}
     inventory = await asyncio.to_thread(Inventory, source, load_catalog(config.source.name), requested=endpoints)

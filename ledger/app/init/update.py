@@ -1,4 +1,4 @@
-"""Adding what is new in the source to the files that ``init`` has written: ``init --update`` (ADR 0039)."""
+"""The ``init --update`` command, which adds a source's new tables and columns to a configuration (ADR 0039)."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class UpdateResult:
 
     Attributes:
         diff: The changes to the configuration and the extension as a unified diff, without credentials.
-        conflicts: A sentence for each edit that has kept a change out.
+        conflicts: A sentence for each edit by the user that prevented a generated change.
         extension_file: The extension, if Infrahub has yet to load it.
         is_checked: False if Infrahub could not check the changes to the extension.
         omissions: A sentence for each table that the update had to leave out.
@@ -73,7 +73,7 @@ class UpdateResult:
         custom_texts: The custom fields of free text that the configuration maps, by endpoint.
         warnings: What the user should know about the new entries of files.
         had_examples: Whether a file quoted values of unmapped columns. The diff does not show their removal.
-        had_lock: Whether the user's edits could be told from what ``init`` wrote.
+        had_lock: Whether the user's edits could be distinguished from what ``init`` wrote.
         has_invalid_rows: Whether a sync would need ``--continue-on-error``, as far as the generated mapping shows.
         is_sandbox: Whether the destination is the sandbox, which loads an extension in its own way.
     """
@@ -98,7 +98,7 @@ class UpdateResult:
 async def update_scaffold(context: Context, options: InitOptions, report_progress: ProgressCallback) -> UpdateResult:
     """Scaffold again, and merge the result into an existing configuration and its extension.
 
-    The source and the destination are those of the file, so ``options.source`` and ``options.url`` are not used.
+    The source and the destination come from the file, so ``options.source`` and ``options.url`` are not used.
 
     Raises:
         ConfigurationError: A file is invalid, ``init`` cannot read that source, or Infrahub refuses the extension.
@@ -146,7 +146,7 @@ async def update_scaffold(context: Context, options: InitOptions, report_progres
             is_checked = await check_schema_file(inputs.gateway, parse_yaml(extension.text))
         uses_sandbox = await is_sandbox(inputs.gateway)
 
-    # The lock comes last. If it stays behind, the next update finds the same changes, and that the files have them.
+    # Write the lock last. If that fails, the next update finds that the files already have the same changes.
     new_lock = _advance_lock(lock, scaffold, inputs.inventory.unreadable)
     _replace_files(changed if new_lock == earlier else {**changed, get_lock_path(config_file): new_lock.render()})
     shown = old | {config_file: cleaned}  # The output may end up in the log of a CI job.
@@ -247,7 +247,7 @@ def _open_source(loaded: LoadedConfiguration, lock: InitLock) -> Source:
 def _forget_removed_tables(
     lock: InitLock, inventory: Inventory, mapped: Sequence[str], options: InitOptions
 ) -> InitLock:
-    """Return a lock that lets the tables of ``--add`` come back, although the user has removed or excluded them."""
+    """Return a lock that lets ``--add`` restore tables that the user had removed or excluded."""
     endpoints = set(map(inventory.find_name, options.added)).difference(map(inventory.find_name, mapped))
     if inventory.has_files or not endpoints:
         return lock
@@ -260,7 +260,7 @@ def _forget_removed_tables(
 async def _scaffold_again(
     inputs: ScaffoldInputs, config: SyncConfiguration, extension: str, lock: InitLock, options: InitOptions
 ) -> tuple[Scaffold, list[str]]:
-    """Return what ``init`` would write today with the pairs that the file has, and what it has to leave out."""
+    """Return what ``init`` would write now with the file's existing pairs, and a message for each omission."""
     check_added(options.added, inputs)
     endpoints = [entry.mapping for entry in config.schema_mapping if entry.mapping]
     await asyncio.to_thread(inputs.inventory.require_files, endpoints)
@@ -268,12 +268,12 @@ async def _scaffold_again(
     can_extend = options.can_extend and lock.can_extend
     chosen = await asyncio.to_thread(_choose_pairs, inputs.inventory, config, lock, options.pairs)
     pairs = {table: _fit_to_schema(kind, inputs.schema, can_extend=can_extend) for table, kind in chosen.items()}
-    pairs |= options.pairs  # As they are, so that a misspelt one is reported.
+    pairs |= options.pairs  # These are not adjusted, so that a misspelt pair is reported.
     settings = {} if config.markers is None else {MARKERS_SETTING: _list_markers(config)}
     source = {"name": config.source.name, "settings": settings}
     header = {"name": config.name, "source": source, "destination": {"name": "infrahub"}}
     creates = options.creates or lock.creates
-    # An edit stays in any case, so the lock tells best which spellings init has chosen.
+    # The user's edits are kept anyway, and the lock is the best record of the spellings that init chose.
     written = SyncConfiguration.model_validate(parse_yaml(lock.configuration)) if lock.configuration else config
     update_only = _list_update_only_entries(inputs.inventory, config)
     choices = Choices(
@@ -296,8 +296,9 @@ async def _scaffold_again(
         for pair in blocked:
             pairs[pair.table.name] = NO_KIND
             omissions.append(
-                f"{pair.table.endpoint} is left out, because the entry of {pair.kind.kind} only describes peers. "
-                "To map it, remove that entry and update again."
+                f"{pair.table.endpoint} is left out, because the mapping entry for {pair.kind.kind} "
+                "is only used to look up linked objects. "
+                "To map the table, remove that entry and update again."
             )
         scaffold = await build_scaffold(header, inputs, replace(choices, pairs=pairs))
 
@@ -317,7 +318,7 @@ async def _scaffold_again(
 
 
 def _list_update_only_entries(inventory: Inventory, config: SyncConfiguration) -> dict[str, list[EntryTable]]:
-    """Return the update-only entries of each mapped endpoint. It has none if an ordinary entry maps its rows."""
+    """Return the update-only entries of each mapped endpoint. The list is empty if it has an ordinary entry."""
     entries: dict[str, list[EntryTable]] = defaultdict(list)
     for entry in config.schema_mapping:
         if entry.mapping:
@@ -363,7 +364,7 @@ def _choose_pairs(
         if kind and wanted and wanted != kind:
             raise UsageError(
                 f"The table {table.name!r} has been mapped before, so --pair cannot change its kind.",
-                next_action="edit, add or remove its entry in the file, and update again without that pair",
+                next_action="edit, add or remove the table's mapping entry by hand, then update without that --pair",
             )
         kind = kind or paired
         if kind:
@@ -382,7 +383,7 @@ def _fit_to_schema(kind: str, schema: Schema, *, can_extend: bool) -> str:
 
 
 def _advance_lock(lock: InitLock, scaffold: Scaffold, unreadable: Collection[str]) -> InitLock:
-    """Return the lock with what has been generated. It forgets nothing, so that what was removed stays away."""
+    """Add the generated content to the lock. Old content stays, so that the user's removals are not undone."""
     configuration = scaffold.configuration
     if lock.configuration:
         configuration = merge_configuration(lock.configuration, lock.configuration, configuration).text
@@ -408,7 +409,7 @@ def _read_text(path: Path) -> str:
 
 
 def _replace_files(texts: Mapping[Path, str]) -> None:
-    """Replace some files in order, and none of them unless all could be written."""
+    """Replace some files in order, but only after all the new contents have been written successfully."""
     with ExitStack() as stack:
         written = []
         for path, text in texts.items():

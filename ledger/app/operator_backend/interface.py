@@ -58,7 +58,7 @@ class OperatorBackend(Protocol):
         """Return the freezes that are in force."""
 
     async def freeze(self, *, reason: str, target: Target) -> FreezeResult:
-        """Let no further operation start on a destination."""
+        """Prevent new operations from starting on a destination."""
 
     async def unfreeze(self, *, reason: str, target: Target, only_mine: bool) -> FreezeResult:
         """Lift a freeze. With ``only_mine``, raise instead if somebody else has set or repeated it."""

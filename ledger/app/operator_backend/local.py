@@ -1,6 +1,7 @@
-"""The operator backend for a process that has a database login.
+"""The implementation of ``OperatorBackend`` that connects directly to the ledger's database.
 
-Each method imports its own use case. A command needs only one, and importing them all takes longer than running it.
+Imports are inside the methods to keep startup fast. A command needs only one use case, and importing all use cases
+would take longer than running the command.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
-"""The operator backend for a process that has only the URL of a server and a token.
+"""The implementation of ``OperatorBackend`` that reaches the ledger through the HTTP API.
 
-People give names, and the published routes take IDs. So most commands first have the server resolve a name::
+The client needs only the server's URL and an API token. Users type names, but the API routes take IDs, so most commands
+start with a lookup. In this example, the first request finds the ID of the run's destination, which the API calls a
+*binding*::
 
     apply-ledger stop 20261129T1900-0a1b2c3d
 
@@ -356,5 +358,5 @@ def _refuse_config_file(target: Target) -> None:
     if target.config_file is not None:
         raise UsageError(
             "--config-file cannot be used with a token, because the ledger's server reads the destination.",
-            next_action="leave it out, and choose the destination with --url and --branch",
+            next_action="omit --config-file, and choose the destination with --url and --branch",
         )

@@ -1,5 +1,8 @@
 """The use cases in which a person decides which source owns a value.
 
-``conflicts`` lists the fields on which sources disagree, and ``resolve`` records which value a person has chosen.
-``transfer`` passes a source's claims to another source, or releases them. The rules are in :mod:`ledger.ownership`.
+* ``conflicts`` lists the fields on which sources disagree.
+* ``resolve`` records the value that a person has chosen in a conflict.
+* ``transfer`` moves ownership from one source to another, or releases that ownership.
+
+The ownership rules themselves are in :mod:`ledger.ownership`.
 """

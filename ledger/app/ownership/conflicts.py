@@ -1,7 +1,10 @@
-"""Listing conflicts: fields for which a source has another value than the field's owner.
+"""List the conflicts between sources.
 
-For example, NetBox owns the ``slug`` of a device type and has ``mx480``, while a library has ``juniper-mx480``. This
-needs only the claims in the ledger. :mod:`ledger.app.reports.drift` compares the ledger with the destination.
+A conflict arises when one source owns a field, and a second source supplies a different value. For example, NetBox owns
+the ``slug`` of a device type and supplies ``mx480``, while a device library supplies ``juniper-mx480``.
+
+The ledger records each source's values, so conflicts can be listed without reading objects from Infrahub. To compare
+the ledger with Infrahub, see :mod:`ledger.app.reports.drift`.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ _LIST = "list the conflicts with `apply-ledger conflicts`"
 
 
 class ConflictView(NodeView):
-    """A source's value that differs from that of the field's owner."""
+    """A source's value that differs from the value supplied by the field's owner."""
 
     field: str
     owner: str
@@ -37,12 +40,13 @@ class ConflictView(NodeView):
     source: str
     value: Any
     status: ConflictStatus = Field(
-        description="`overruled`: precedence or a person has decided against `source`. Its next run writes a value"
-        " that `prevails` by precedence, or that a person has `chosen`."
+        description="`overruled` means that precedence or a person has decided against `source`."
+        " `prevails` means that `source` wins by precedence, and `chosen` means that a person chose its value."
+        " In those two cases, the source's next run writes the value."
     )
-    position: Position = Field(description="The position of the log at which it had these values.")
+    position: Position = Field(description="The log position at which the conflict had these values.")
     precedence_lines: dict[str, str] = Field(
-        description="For both sources of an open conflict, the line of `[destination.precedence]` that prefers it."
+        description="For each source in an open conflict, the `[destination.precedence]` line that would make it win."
     )
 
 
@@ -88,9 +92,10 @@ async def list_conflicts(ledger: Ledger, row: BindingRow, *, resolved: bool = Fa
 def select_conflicts(
     found: Sequence[ConflictView], names: Sequence[str], fields: Collection[str], source: str
 ) -> list[ConflictView]:
-    """Return all conflicts in the fields of some objects for which a person wants the value of ``source``.
+    """Return the conflicts in the named objects and fields, for which a person wants to use the value of ``source``.
 
-    Without ``fields``, that is the one field of each object in which the source has a conflict, preferably an open one.
+    Without ``fields``, select each object's only field in which the source has a conflict. Open conflicts have
+    priority.
 
     Raises:
         UsageError: A name matches no such conflict, or several objects, fields or destinations.
@@ -134,6 +139,6 @@ def _select_fields(name: str, conflicts: Sequence[ConflictView], fields: Collect
     if len(candidates) > 1:
         raise UsageError(
             f"{name!r} has conflicts in several fields: {', '.join(sorted(candidates))}.",
-            next_action="name those to resolve with --field",
+            next_action="name the fields to resolve with --field",
         )
     return candidates

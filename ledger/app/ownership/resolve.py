@@ -1,6 +1,7 @@
-"""Resolving conflicts: recording whose value a person has chosen, and starting the passes that act on it.
+"""Resolve conflicts between sources by recording the value that a person has chosen.
 
-Nothing here writes to the destination. :mod:`ledger.ownership.choices` describes what a choice means for later passes.
+This module does not write to Infrahub. It records the choice and triggers the affected scheduled syncs, which then
+apply the chosen value. :mod:`ledger.ownership.choices` describes how a choice affects later syncs.
 """
 
 from __future__ import annotations
@@ -46,11 +47,13 @@ class SelectedValue(BaseModel):
 
 
 class NextPass(View):
-    """A pass that writes a chosen value, or that stops reporting an overruled one as a problem."""
+    """A pass that writes a chosen value, or that stops reporting an overruled value as a problem."""
 
     source: str
-    sync: str | None = Field(default=None, description="The name of its `[[sync]]` entry, if it has one.")
-    is_triggered: bool = Field(description="Whether a worker is about to run it. Otherwise a person must act.")
+    sync: str | None = Field(default=None, description="The name of the source's `[[sync]]` entry, if any.")
+    is_triggered: bool = Field(
+        description="Whether a worker is about to run the sync. If false, `message` says what to do."
+    )
     message: str
 
 
@@ -82,7 +85,7 @@ async def preview_choices(
 
     Raises:
         UsageError: The selection is empty or too large, or has two values for one field.
-        ConflictError: A value is in no conflict, precedence decides against it, or the branch is that of a proposal.
+        ConflictError: A value is not in a conflict, precedence decides against it, or the branch belongs to a proposal.
     """
     _validate_selection(selection)
     if row.branch.startswith(BRANCH_PREFIX):  # A choice would be lost when the next pass replaces the proposal.
@@ -111,7 +114,7 @@ def _validate_selection(selection: Sequence[SelectedValue]) -> None:
     if len(selection) > MAX_CHOICES:
         raise UsageError(
             f"One decision can resolve at most {MAX_CHOICES} conflicts.",
-            next_action="select fewer, or give the source precedence in the settings",
+            next_action="select fewer conflicts, or give the source precedence in the settings",
         )
     fields = {(selected.node_id, selected.field) for selected in selection}
     if len(fields) < len(selection):
@@ -134,13 +137,13 @@ def _require_choosable(preview: ChoicePreview, owned: ObjectOwnership, precedenc
 async def resolve_conflicts(
     context: Context, row: BindingRow, selection: Sequence[SelectedValue], *, shown_at: int, reason: str
 ) -> ResolvedConflicts:
-    """Record the choice of all selected values or of none, and trigger the scheduled passes that it affects.
+    """Record all the choices atomically, and trigger the scheduled passes that they affect.
 
     ``shown_at`` is the position of the log at which the person has seen the conflicts.
 
     Raises:
         UsageError: The reason is empty, or see :func:`preview_choices`.
-        ConflictError: A conflict has other values than it had at ``shown_at``, or see :func:`preview_choices`.
+        ConflictError: A conflict's values have changed since ``shown_at``, or see :func:`preview_choices`.
     """
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()
@@ -188,7 +191,7 @@ async def _try_to_trigger(context: Context, name: str, source: str) -> str | Non
     except ApplyLedgerError as error:  # The choice stands, even if the sync is paused.
         return f"{error.message} To finish, {error.next_action}."
     if status.freeze:
-        return f"{status.freeze.describe()} A pass of {source} starts when it is unfrozen."
+        return f"{status.freeze.describe()} A pass of {source} starts when the freeze ends."
     if status.is_unattended:
         return f"No worker runs the schedule of {source}. To finish, start one with `apply-ledger up`."
     return None

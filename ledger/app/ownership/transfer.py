@@ -1,4 +1,4 @@
-"""Transferring a source's claims to another source, or releasing them."""
+"""Transfer ownership of a source's objects and values to another source, or release that ownership."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ class Transfer(BaseModel):
 
     Attributes:
         to: The source that takes over, or None for a release.
-        objects: The number of objects that ``source`` claims, created, or has dropped or released values of.
-        fields: The number of fields that it owns.
+        objects: The number of objects that ``source`` claims, created or dropped, or on which it released values.
+        fields: The number of fields that ``source`` owns.
         released: The number of fields in which it has released a value, a link or list members.
         position: The position of the event, or None if nothing has been recorded.
     """
@@ -71,7 +71,7 @@ async def transfer_ownership(
     body = _build_transfer_event(source, to, await ledger.inbox.attribute(context.principal), reason)
     row = await select_binding(ledger, url, branch)
     if await ledger.proposals.get_open(row.id, source):
-        await try_noticing_endings(context, row.url)  # A person may have just merged or closed it.
+        await try_noticing_endings(context, row.url)  # A person may have just merged or closed the Proposed Change.
         row = await select_binding(ledger, url, branch)
     await _require_idle(ledger, row)
     if to:
@@ -99,7 +99,7 @@ async def transfer_ownership(
 
 
 async def _require_decided(ledger: Ledger, row: BindingRow, source: str) -> None:
-    """Refuse to leave a request or a proposal behind. Its plan claims under the old name, and cannot change (G1)."""
+    """Refuse a transfer while a request or proposal is open. That plan uses the old name, and cannot change (G1)."""
     if proposal := await ledger.proposals.get_open(row.id, source):
         raise ConflictError(
             f"Ownership was not changed, because {source} has an open Proposed Change.",
@@ -128,7 +128,7 @@ async def _copy_missed_nodes(ledger: Ledger, row: BindingRow, source: str, to: s
 
 
 async def _warn_about_settings(context: Context, row: BindingRow, ownership: Ownership, source: str, to: str) -> None:
-    """Name the settings that have only the old name. They are in the operator's files, so they cannot follow."""
+    """Warn about settings that mention only the old name. The operator must update those files by hand."""
     ledger, warn = await context.get_ledger(), context.reporter.warning
     ranked = context.settings.get_precedence(row.binding).source_names or ownership.precedence.source_names
     if source in ranked and to not in ranked:
@@ -138,8 +138,8 @@ async def _warn_about_settings(context: Context, row: BindingRow, ownership: Own
         warn(f"The scope of '{source}' does not apply to '{to}'. Update [destination.scopes].")
     for name in await ledger.schedules.list_names(SyncTarget(source, row.url, row.branch)):
         warn(
-            f"The schedule '{name}' still belongs to '{source}'. Update its files and restart the worker. "
-            f"If `apply-ledger status` then still lists it, run `apply-ledger syncs forget {name}`."
+            f"The schedule '{name}' still belongs to '{source}'. Update the sync's files and restart the worker. "
+            f"If `apply-ledger status` still lists the schedule, run `apply-ledger syncs forget {name}`."
         )
 
 
@@ -184,7 +184,7 @@ def _count_claims(ownership: Ownership, row: BindingRow, body: OwnershipTransfer
             released += len(supplied.fields) + len(supplied.peers)
     if not objects:
         raise UsageError(
-            f"Source {with_close_match(body.source, known)} claims nothing at {row.binding}.",
+            f"Source {with_close_match(body.source, known)} has no ownership records at {row.binding}.",
             next_action="check the name with `apply-ledger runs`",
         )
     return Transfer(

@@ -1,5 +1,8 @@
-"""Creating and reviewing plans.
+"""Create and review plans.
 
-``plans`` plans one of the ``inputs``, ``revert`` plans the undoing of a run, and ``replan`` checks a plan against a
-fresh one. ``review`` and ``review_pages`` read a plan for a person.
+* ``inputs`` loads a sync's configuration and finds its destination.
+* ``plans`` creates a plan from a configuration or a document.
+* ``revert`` creates a plan that undoes a run.
+* ``replan`` compares a saved plan with a fresh plan.
+* ``review`` and ``review_pages`` load a plan so that a person can review it.
 """

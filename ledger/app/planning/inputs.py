@@ -1,4 +1,7 @@
-"""The input of a plan: a sync's configuration file, or a document."""
+"""Load and check the input of a plan.
+
+The input is either a sync's configuration file, or a document that lists the desired objects directly.
+"""
 
 from __future__ import annotations
 
@@ -80,7 +83,7 @@ class ResolvedSource:
 
     @property
     def is_document(self) -> bool:
-        """Whether it declares its objects, and has no configuration."""
+        """Whether the source is a document instead of a configuration."""
         return isinstance(self.content, Path)
 
     def has_pruning_schedule(self, settings: Settings) -> bool:
@@ -91,7 +94,7 @@ class ResolvedSource:
         return self.content.path.resolve() in paths
 
     def build_infrahub_settings(self, settings: Settings) -> InfrahubSettings:
-        """Return the settings for reading the destination. The token in the sync's file serves if there is no other."""
+        """Return the settings for reading the destination. The token in the sync's file is the fallback."""
         token = None
         if isinstance(self.content, LoadedConfiguration):
             token = resolve_file_token(self.content.config, environ=os.environ)
@@ -99,8 +102,10 @@ class ResolvedSource:
 
 
 async def prepare_source(context: Context, source: Source) -> ResolvedSource:
-    """Resolve a source in order to plan it. Raise ``LedgerUnavailableError``, or what ``resolve_source`` does."""
-    await context.name_logs()  # If the ledger was away at the start, a server that has moved would seem to have no log.
+    """Resolve a source for planning. Raise ``LedgerUnavailableError``, or any error of ``resolve_source``."""
+    # Repeat this lookup in case the ledger was unreachable at startup. A moved server would otherwise seem to have no
+    # log.
+    await context.name_logs()
     return resolve_source(context.settings, source)
 
 

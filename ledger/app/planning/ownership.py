@@ -1,4 +1,4 @@
-"""Noticing from the ownership of objects that a source is misspelt or was renamed."""
+"""Use the ledger's ownership records to detect a source name that is misspelt or has changed."""
 
 from __future__ import annotations
 
@@ -25,21 +25,22 @@ def warn_about_misspelt_source(context: Context, source: str, ownership: Ownersh
     for name in get_close_matches(source, sorted(names), n=1, cutoff=0.6):
         if not any(name in item.claims for item in ownership.objects.values()):
             context.reporter.warning(
-                f"The precedence names '{name}', which claims nothing. Did you mean this sync, '{source}'?"
+                f"The precedence names '{name}', but no source with that name supplies any data. "
+                f"Did you mean this sync, '{source}'?"
             )
 
 
 async def find_renamed_sync(
     backend: Backend, bindings: Sequence[DestinationBinding], plan: Plan, ownership: Ownership, *, source_type: str
 ) -> str | None:
-    """Return a known sync that reads the same data as a new one, if the new one's plan maps most of its objects."""
+    """Return an existing sync that reads the same data as a new sync, if the new plan maps most of its objects."""
     manifest = read_manifest(plan.run_dir)
     fingerprints = manifest.source_fingerprints
     if not fingerprints or not ownership.objects:
         return None
     compared = ["address"]
     if source_type not in ("netbox", "nautobot"):
-        compared.append("mapped kinds")  # The address is only a folder or an API. This one covers the files in it.
+        compared.append("mapped kinds")  # The address is only a folder or an API. This fingerprint covers its files.
     claimants = await asyncio.to_thread(_list_covered_claimants, plan, ownership)
     for name, binding in product(sorted(claimants - {manifest.source}), bindings):
         status = await backend.read_source(binding, name)
@@ -49,7 +50,10 @@ async def find_renamed_sync(
 
 
 def _list_covered_claimants(plan: Plan, ownership: Ownership) -> set[str]:
-    """Return the sources of whose objects a plan maps more than half. Two sites' syncs share only a few platforms."""
+    """Return each source that has more than half of its objects mapped by the plan.
+
+    A small overlap is normal. For example, the syncs of two sites share a few platforms.
+    """
     shared: Counter[str] = Counter()
     for change in load_plan_artifact(plan.run_dir).claims or ():
         is_mapped = change.claim is not None and not change.claim.update_only

@@ -1,6 +1,9 @@
-"""Creating the plan of a source. Planning writes only a run directory and, in a pass, the missed nodes.
+"""Create the plan for a source.
 
-The planner has no access to the ledger, so this module reads what it needs from there.
+The planner has no access to the ledger, so this module reads the required ledger data and gives it to the planner.
+
+Planning never writes to Infrahub. The plan is saved in a run directory on disk. During a sync, planning also records
+the *missed nodes*: the objects whose row IDs are no longer in the source.
 """
 
 from __future__ import annotations
@@ -58,7 +61,7 @@ async def create_plan(
     Raises:
         ConfigurationError: The file is invalid, or its destination is not declared.
         LedgerUnavailableError: The ledger is unreachable. Without it, kept edits and renames would go unnoticed.
-        ApplyLedgerError: A side cannot be read completely, or rows are invalid.
+        ApplyLedgerError: The source or the destination cannot be read completely, or rows are invalid.
     """
     resolved = await prepare_source(context, source)
     if not isinstance(resolved.content, LoadedConfiguration):
@@ -92,7 +95,7 @@ async def plan_source(
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
             validate_approval_kinds(source.destination.require_approval, await reader.schema())
         state = await read_ledger_state(context, source, reader, apply_here=apply_here)
-        if not apply_here:  # A pass has waited for them.
+        if not apply_here:  # A pass has waited for the queued runs.
             await _warn_about_queued_runs(context, source)
         if deliver == "proposed_change":
             _require_default_branch(branch)
@@ -122,7 +125,8 @@ async def plan_source(
         ):
             action = "ask the ledger's administrator to run" if context.settings.server else "run"
             advice = (
-                f"Sync '{source.name}' reads the same source as '{known}', which keeps its objects. If it was renamed, "
+                f"Sync '{source.name}' reads the same source as '{known}', which still owns the objects. "
+                "If you renamed the sync, "
                 f"{action} `apply-ledger ownership transfer {known} {source.name} "
                 f"--url {binding.url} --branch {binding.branch}`."
             )
@@ -144,7 +148,7 @@ def _require_default_branch(branch: Branch) -> None:
     if not branch.is_default:
         raise ConfigurationError(
             f"Only plans for the default branch can be proposed, and this one is for '{branch.name}'.",
-            next_action="sync to the default branch, or use --no-propose (deliver in a [[sync]])",
+            next_action="sync to the default branch, or use --no-propose (in a [[sync]] entry, change `deliver`)",
         )
 
 
@@ -195,7 +199,7 @@ async def _plan_document(source: ResolvedSource, path: Path, request: PlanReques
 
 
 def _record_document(run_dir: Path, path: Path, stream_content: bytes) -> None:
-    """Record where a commit can find the document again. One that came from a stream is copied."""
+    """Record where a commit can find the document again. A document that came from a stream is copied."""
     if is_stream(path):
         write_durably(run_dir / STDIN_COPY, stream_content)
     location = "-" if is_stream(path) else str(path.resolve())

@@ -1,7 +1,7 @@
-"""``apply --replan``: commit a reviewed plan only if a fresh plan is equivalent to it.
+"""The ``apply --replan`` check, which lets a reviewed plan be committed only if a fresh plan makes the same changes.
 
-Plans are compared by the final value that they give to each field. Their checksums, tiers and steps also depend on
-objects that neither plan writes.
+The check compares the final value that each plan gives to each field. It ignores checksums, the order of operations and
+intermediate writes, because those details also depend on objects that neither plan changes.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def _resolve_source(
         overrides = dict(record.source_settings)
     if path is None or manifest.source is None or manifest.destination_binding is None:
         raise UsageError(
-            f"Run {run_dir.name} cannot be planned again, because it is not known what it was planned from.",
+            f"Run {run_dir.name} cannot be planned again, because its configuration file or document is unknown.",
             next_action="name its configuration or document with --config-file, or omit --replan",
         )
     destination = resolve_run_destination(context, manifest.destination_binding, run_dir.name, target)

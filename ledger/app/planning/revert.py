@@ -1,4 +1,7 @@
-"""Planning the revert of a run. This reads the run from the ledger, and :mod:`producers.revert` inverts it."""
+"""Create the plan that reverts a run.
+
+This module reads the run from the ledger. :mod:`producers.revert` then computes the inverse operations.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +58,7 @@ class RevertedRun:
 
     Attributes:
         written_to: The binding whose log has the writes of the run.
-        in_effect_on: The binding that has those writes now, and on which they are undone.
+        in_effect_on: The binding that contains those writes now, and on which they are undone.
         merged_position: The position of the merge in the log of that binding, if there was one.
     """
 
@@ -99,7 +102,7 @@ async def plan_revert(context: Context, run: str, target: Target = Target()) -> 
         await _report_paused_syncs(context, plan, reverted.in_effect_on)
         await _report_policy(context, plan, reader)
     if reverted.written_to.branch == get_branch_name(run_id):
-        context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to revert it with one.")
+        context.reporter.info(f"Run {run_id} was a Proposed Change. Use `apply --propose` to propose the revert too.")
     return plan
 
 
@@ -208,23 +211,27 @@ async def save_revert_plan(
     with open_run(source, request) as run:
         run.details.configuration = configuration
         if history.adopted:
-            run.warnings.append("The run has adopted an object that somebody else may have created. It is not deleted.")
+            run.warnings.append(
+                "The run adopted an object that somebody else may have created. The revert does not delete that object."
+            )
         if in_doubt:
-            run.warnings.append("One outcome of the run is unknown. If that write arrives late, revert the run again.")
+            run.warnings.append(
+                "The outcome of one write is unknown. If Infrahub applies that write later, revert the run again."
+            )
         return await make_revert_plan(run, stored, ownership)
 
 
 async def _find_kind_renames(
     ledger: Ledger, reverted: RevertedRun, history: RunHistory, schema: DestinationSchema
 ) -> KindRenames:
-    """Return the renames since a run. A name means the kind that had it then, even if another one has taken it."""
+    """Return the kinds renamed since a run. Each old name refers to the kind at that time, even if it was reused."""
     then = await ledger.ownership.read_field_history(reverted.written_to.id, history.run.started_position)
     now = await ledger.ownership.read_field_history(reverted.in_effect_on.id)
     return replace(now, kind_ids=now.kind_ids | then.kind_ids).find_kind_renames(schema)
 
 
 def _collect_own_writes(history: RunHistory) -> dict[str, str]:
-    """Return the node of each operation that was applied or seen, without the creates that only adopted theirs."""
+    """Return the node of each operation that was applied or seen, except for creates that adopted an existing node."""
     node_ids = dict(history.node_ids)
     for operation_id, observation in history.seen.items():
         if observation.node_id is not None:
@@ -250,7 +257,9 @@ async def _report_paused_syncs(context: Context, plan: Plan, row: BindingRow) ->
     source = plan.manifest.source
     for sync in await ledger.syncs.list_all():
         if sync.schedule and (sync.source, sync.binding_id) == (source, row.id):
-            context.reporter.info(f"Applying this plan pauses the sync '{sync.name}', which would undo it otherwise.")
+            context.reporter.info(
+                f"Applying this plan pauses the sync '{sync.name}', which would otherwise undo the revert."
+            )
 
 
 async def _report_policy(context: Context, plan: Plan, reader: InfrahubReader) -> None:

@@ -1,4 +1,4 @@
-"""Reading a saved plan for review, together with what the ledger knows about it."""
+"""Load a saved plan for review, and ask the ledger whether the plan is stale or already committed."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Paginated reviews of stored and saved plans, for the HTTP API and the dashboard."""
+"""Paginated plan reviews for the HTTP API and the dashboard.
+
+A plan can be read either from the ledger or from its directory on disk.
+"""
 
 from __future__ import annotations
 
@@ -43,13 +46,13 @@ from producers.run_directory import read_run_record
 MAX_SAVED_PLANS = 200
 
 MAX_SMALL_PLAN_LINES = 1500
-"""A plan with no more lines, such as one that creates 500 objects, is read anew for each page of its review."""
+"""The maximum size of a plan that is read again for each page of its review. This is enough for 500 creates."""
 
 _OUTLINED_OBJECTS = 200
-"""An outline reads so many objects, to choose its first changes and to group its updates."""
+"""The number of objects that an outline reads, to choose its first changes and to group its updates."""
 
 _OUTCOMES = ("unknown", "failed", "not_attempted", "skipped", "applied")
-"""An object that takes several writes shows the first of these that occurs."""
+"""The outcomes by priority. An object with several writes shows the outcome with the highest priority."""
 
 
 class ReviewFilter(BaseModel):
@@ -59,7 +62,9 @@ class ReviewFilter(BaseModel):
 
     text: str = Field(default="", max_length=200, description="Words to find in names, fields and values.")
     kind: str | None = Field(default=None, max_length=128)
-    category: Literal[Category, "write"] | None = Field(default=None, description="`write`: create, update or delete.")
+    category: Literal[Category, "write"] | None = Field(
+        default=None, description="The category of changes to show. `write` selects creates, updates and deletes."
+    )
     start: int = Field(default=0, ge=0, le=2**31)
     limit: int = Field(default=50, ge=1, le=500)
 
@@ -70,41 +75,52 @@ class PlanReview(View):
     run_id: str
     source: str
     destination: DestinationBinding | None
-    address: str | None = Field(description="Where that server is now, which differs after a move.")
+    address: str | None = Field(description="The destination's current URL, which changes if the server moves.")
     plan_checksum: str
     reverts: str | None
-    run: Run | None = Field(default=None, description="The commit and approval. Null for a saved plan.")
+    run: Run | None = Field(
+        default=None, description="The plan's run, with its commit and approval. Null for a plan read from disk."
+    )
     holds: Sequence[Hold] = Field(default=(), description="Why the plan waits, or will wait, for a decision.")
-    hold_summaries: Sequence[HoldSummary] = Field(default=(), description="Which changes each cause means.")
+    hold_summaries: Sequence[HoldSummary] = Field(
+        default=(), description="The changes that wait for a decision, summarised by reason."
+    )
     warnings: Sequence[str] = ()
-    counts: dict[str, dict[Category, int]] = Field(description="Objects by kind and category, cascades included.")
+    counts: dict[str, dict[Category, int]] = Field(
+        description="The number of objects by kind and category, including cascaded deletes."
+    )
     totals: dict[Category, int]
-    groups: list[ChangeGroup] = Field(description="The equal changes of all updates, the largest group first.")
-    branch_agnostic: int = Field(description="The writes of a plan for a branch that take effect on all branches.")
-    unlisted: int = Field(default=0, description="Further objects that are not applied, and are only counted.")
-    unlisted_objects: int = Field(default=0, description="The objects that only Infrahub has, and that are not listed.")
+    groups: list[ChangeGroup] = Field(description="Groups of identical field changes, with the largest group first.")
+    branch_agnostic: int = Field(
+        description="The number of writes that affect all branches, although the plan targets one branch."
+    )
+    unlisted: int = Field(
+        default=0, description="The number of additional objects whose changes are neither applied nor listed."
+    )
+    unlisted_objects: int = Field(default=0, description="The number of unlisted objects that exist only in Infrahub.")
     matches: int = Field(description="The number of changes that pass the filters.")
     changes: list[ObjectChange]
 
 
 class PlanOutline(View):
-    """The totals of a stored plan and its first writes. It is not verified again, so nobody may decide by it."""
+    """The totals and first writes of a stored plan. An outline is unverified, so decisions must not be based on it."""
 
     destination: DestinationBinding | None
     address: str | None
     counts: dict[str, dict[Category, int]]
     totals: dict[Category, int]
-    groups: list[ChangeGroup] = Field(description="Empty if the plan has more updates than an outline reads.")
-    writes: int = Field(description="The number of objects that the plan writes, without cascades.")
+    groups: list[ChangeGroup] = Field(
+        description="Groups of identical field changes. Empty if the plan is too large to summarise."
+    )
+    writes: int = Field(description="The number of objects that the plan writes, excluding cascaded deletes.")
     changes: list[ObjectChange]
 
 
 class Reviews:
     """A reader of plans for review.
 
-    A large plan takes seconds to parse, and 10 MB for each thousand objects. The reviews of such plans therefore take
-    turns, and the latest plan stays in memory, so that paging through it is fast. Small plans and outlines neither wait
-    for a turn nor replace that plan.
+    A large plan takes seconds to parse, and needs 10 MB per thousand objects. Large plans are therefore read one at a
+    time, and the latest is cached so that paging is fast. Small plans and outlines bypass both the lock and the cache.
     """
 
     def __init__(self, ledger: Ledger, settings: Settings) -> None:
@@ -183,7 +199,7 @@ class Reviews:
     async def list_saved(self) -> list[str]:
         """Return ``<source>/<run-id>`` for the latest saved plans that a person may want to commit.
 
-        These are neither empty nor committed, and no pass has left them behind.
+        Empty plans, committed plans and the unused plans of a pass are excluded.
         """
         run_dirs = await asyncio.to_thread(list, self._settings.cache_dir.glob("*/[0-9]*"))
         committed = await self._ledger.syncs.find_final_runs([path.name for path in run_dirs])
@@ -191,7 +207,7 @@ class Reviews:
         return await asyncio.to_thread(_list_latest, uncommitted)
 
     async def _read_stored_page(self, run: Run, filters: ReviewFilter, holds: Sequence[Hold]) -> dict[str, Any]:
-        # The manifest gets the run's own checksum, because that is the one which a decision names.
+        # Use the run's checksum in the manifest, because a decision refers to that checksum.
         checksum = run.plan_checksum
         document = json.loads(await self._ledger.plans.get_body(checksum) or "{}")
         document |= {"plan_checksum": checksum, "run_id": run.run_id, "created_at": format_utc(run.committed_at)}
@@ -209,12 +225,12 @@ class Reviews:
         filters: ReviewFilter,
         holds: Sequence[Hold],
     ) -> dict[str, Any]:
-        """Return a page of a plan's changes. Its copies need different keys, because a stored one can lack lines."""
+        """Return a page of a plan's changes. Each copy of a plan needs its own key, as a stored copy can lack lines."""
         if _count_lines(manifest) <= MAX_SMALL_PLAN_LINES:
             changes = await read()
             page = await asyncio.to_thread(_select_page, changes, filters, holds)
         else:
-            # The turn includes the search, or a few searches would take all the threads that other pages need.
+            # Hold the lock during the search too. Otherwise a few searches would use all the threads.
             async with self._turn:
                 if key not in self._latest:
                     self._latest.clear()  # Free one plan before reading the next.

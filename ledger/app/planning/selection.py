@@ -1,32 +1,37 @@
-"""Selecting a sync by its name, by its file or as the folder's default, with the defaults of its entry.
+"""Select the sync that a command refers to, and apply the defaults from its ``[[sync]]`` entry in the settings.
 
-Suppose that the settings declare ``netbox.yml``, whose ``name`` is ``netbox``, twice::
+A user can select a sync by name or by file. Otherwise, the command uses ``config.yml`` in the current folder.
+
+Suppose that ``netbox.yml`` defines a source named ``netbox``, and the settings have two entries for that file::
 
     [[sync]]                          [[sync]]
     config_file = "netbox.yml"        config_file = "netbox.yml"
     deliver = "proposed_change"       name = "netbox-staging"
                                       branch = "staging"
 
-``_find_entries`` narrows the entries down in this order:
+``_find_entries`` filters the entries in four steps:
 
-1. Source. Take the entries of the source that the file or document names. A name alone may also be an entry's own.
-2. File. Keep those with this very file. If there are none, it is a copy: drop those that are for another server.
-3. Name. If one has the given name, it is meant.
-4. Branch. Keep those for the given branch, if there are any.
+1. Keep the entries for the requested source. If the user gave only a name, also keep the entry with that name.
+2. Keep the entries that use the given file. If no entry uses the file, treat the file as a copy, and discard only the
+   entries that write to a different server.
+3. If an entry has the given name, select that entry.
+4. Keep the entries for the given branch, if there are any.
 
-One entry gives its defaults, none means no defaults, and several are an error::
+If one entry remains, its defaults apply. If no entry remains, the sync runs without defaults. If several entries
+remain, the command fails::
 
     sync netbox                                      opens a Proposed Change for main (step 3)
     sync netbox-staging                              writes to staging (step 1)
-    sync --config-file netbox.yml --branch staging   does the same (step 4)
-    sync --config-file netbox.yml                    asks for one of the two names
-    sync assets                                      uses the folder's file with that name, without defaults
+    sync --config-file netbox.yml --branch staging   writes to staging (step 4)
+    sync --config-file netbox.yml                    fails, and asks for the name of an entry
+    sync assets                                      finds the sync "assets" in this folder, and uses no defaults
 
-An invalid file is no error here, so that it cannot stop another sync. Its server is unknown, which drops no entry.
-Planning that file reports what is wrong with it.
+Selection ignores errors in configuration files, so that one invalid file cannot stop other syncs. If a server's address
+cannot be determined, step 2 keeps the entry. The error is reported later, when the invalid file is used to create a
+plan.
 
-An entry's defaults also apply when the sync is run by hand. Otherwise a sync that is declared for a branch or for
-Proposed Changes would write directly to the default branch.
+An entry's defaults also apply when the sync is run by hand. Without this rule, a manual sync would write directly to
+the default branch, even if its entry specified another branch or a Proposed Change.
 """
 
 from __future__ import annotations
@@ -58,10 +63,10 @@ from producers.planner.request import PlanOptions
 
 @dataclass(frozen=True, slots=True)
 class SyncQuery:
-    """What a caller has said about the sync to use. Without a name or a file, that is ``config.yml``.
+    """The caller's selection of a sync. Without a name or a file, ``config.yml`` is selected.
 
     Attributes:
-        name: The name of an entry or of a source. With ``document``, the source that owns what it sets.
+        name: The name of an entry or of a source. With ``document``, the source that owns the document's values.
         directory: Where to search for ``name``, instead of the settings and the current folder.
         url: The destination of a document.
         branch: The destination's branch.
@@ -144,10 +149,10 @@ def select_sync(settings: Settings, query: SyncQuery) -> SelectedSync:
 
 
 def find_declared_sync(settings: Settings, name: str, branch: str | None = None) -> SyncSettings | None:
-    """Return the entry that has a name, or else the entry of the source that has it.
+    """Return the entry with this name, or else the entry whose source has this name.
 
     Raises:
-        UsageError: It is the name of a source with several entries, all of which have other names.
+        UsageError: The source has several entries, and none of them has this name.
     """
     return _require_at_most_one(_find_entries(settings, name=name, branch=branch))
 
@@ -182,7 +187,9 @@ def find_sync_file(settings: Settings, name: str, directory: Path | None = None)
 def _build_source(settings: Settings, query: SyncQuery) -> ConfigSource | DocumentSource:
     if query.document is not None:
         if query.name is None:
-            raise UsageError("--document requires --name.", next_action="name the source that owns what it sets")
+            raise UsageError(
+                "--document requires --name.", next_action="name the source that will own the document's values"
+            )
         return DocumentSource(query.document, query.name)
     if query.name is not None:
         return ConfigSource(find_sync_file(settings, query.name, query.directory))
@@ -227,7 +234,7 @@ def _find_entries(
     name: str | None = None,
     branch: str | None = None,
 ) -> list[SyncSettings]:
-    """Return the entries that can be meant, by the four steps in the module's docstring. None is "not given"."""
+    """Return the matching entries, using the four steps in the module's docstring. None means "not given"."""
     if source_name is None:
         entries = [entry for entry in settings.sync if name in (entry.name, entry.read_source_name())]
     else:
@@ -253,7 +260,7 @@ def _require_at_most_one(entries: Sequence[SyncSettings]) -> SyncSettings | None
     if len(entries) > 1:
         names = " and ".join(f"'{entry.name}'" for entry in entries)
         raise UsageError(
-            f"The settings declare this source as {names}.",
+            f"The settings have several [[sync]] entries for this source: {names}.",
             next_action=f"select the sync by its name, as in `--name {entries[0].name}`",
         )
     return entries[0] if entries else None
@@ -284,7 +291,7 @@ def _find_branch(settings: Settings, entry: SyncSettings) -> str | None:
 
 
 def _get_delivery(settings: Settings, entry: SyncSettings, branch: str | None) -> Delivery:
-    """Return the entry's delivery, unless ``branch`` is another one. Only the default branch takes proposals."""
+    """Return the entry's delivery, or "direct" for a different branch. Only the default branch accepts proposals."""
     if entry.deliver == "direct" or branch in (None, DEFAULT_BRANCH):
         return entry.deliver
     return entry.deliver if _find_branch(settings, entry) in (None, branch) else "direct"
@@ -313,7 +320,7 @@ async def add_defaults(
         options = replace(options, continue_on_error=True)
         added.append("--continue-on-error")
     if overrides.prune is None and entry.prune and not options.prune_adopted:
-        # Nobody has typed --prune, so a delete must neither pass unseen nor come from a trial with other data.
+        # The user did not type --prune, so prune only if deletes need approval and the sync reads its usual data.
         if not sync.reads_other_data and await _deletes_need_approval(context, binding, source.name):
             options = replace(options, prune=True, hold_adopted=entry.prune_adopted)
             added.append("--prune")
@@ -322,7 +329,7 @@ async def add_defaults(
         elif entry.prune_adopted:
             note = " Add --prune to prune the objects that are not adopted."
         else:
-            note = " Add --prune to prune as its schedule does."
+            note = " Add --prune to delete objects as the scheduled sync does."
     defaults = f", with {' '.join(added)}" if added else ""
     context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}{defaults}.{note}")
     return options, deliver
@@ -335,12 +342,12 @@ async def _deletes_need_approval(context: Context, binding: DestinationBinding, 
 
 
 def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
-    """Return how to deliver a new run whose committer has not said so: as its sync would."""
+    """Return the delivery of a new run whose committer did not specify it. The sync's entry provides the default."""
     settings, binding = context.settings, commit.binding
     if all(entry.deliver == "direct" for entry in settings.sync):
         return "direct"
     origin = find_plan_origin(settings.cache_dir, commit.artifact)
-    if origin.reverts:  # It has the name of the source, but is no plan of the sync.
+    if origin.reverts:  # A revert has the source's name, but was not planned by the sync.
         return "direct"
     path = origin.document or origin.configuration
     for entry in _find_entries(settings, commit.source, path, binding.url, branch=binding.branch):

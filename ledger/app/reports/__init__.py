@@ -1,1 +1,1 @@
-"""Reports on what the ledger has recorded: history, drift, status and evidence for an audit."""
+"""Reports based on the ledger: change history, manual edits, destination status and audit evidence."""

@@ -1,6 +1,7 @@
-"""Verify the ledger and produce evidence: checkpoints and exports.
+"""Verify the ledger, and produce signed checkpoints and exports as audit evidence.
 
-``url`` and ``branch`` select bindings, and a filter that matches none raises ``UsageError``.
+The ``url`` and ``branch`` arguments select destinations. If no destination matches them, the functions raise
+``UsageError``.
 """
 
 from __future__ import annotations
@@ -86,7 +87,7 @@ async def verify(
     keys: Sequence[str] = (),
     log_only: bool = False,
 ) -> Verification:
-    """Verify the log, and the tables that follow from it. A failed check is reported in the result, not raised.
+    """Verify the log, and the tables derived from it. A failed check is reported in the result, not raised.
 
     Args:
         context: The open application.
@@ -94,7 +95,7 @@ async def verify(
         branch: Verify only the bindings of this branch.
         checkpoints: Checkpoint files that the log must extend.
         keys: The trusted public keys, or paths of key files. Defaults to the installation's keys. If any are given,
-            the last checkpoint in the log counts as one of ``checkpoints``, provided that they signed it.
+            the last checkpoint in the log counts as one of ``checkpoints``, provided that one of the keys signed it.
         log_only: Do not compare the tables, which takes most of the time and needs a temporary database.
 
     Raises:
@@ -164,8 +165,8 @@ async def verify_exported(
 
     If ``keys`` are given, one of them must have signed the export's checkpoint, and events after the last signature
     fail the check unless ``accept_unsigned`` is set. Without ``keys`` the export may come from another installation,
-    and a signer that this one does not know is only a warning. A forger gains nothing from that, because the result is
-    the same as for a deleted checkpoint: no ``signed_position``.
+    so an unknown signer causes only a warning. A forger gains nothing from that, because the result is the same as for
+    a deleted checkpoint: no ``signed_position``.
     """
     has_explicit_keys = bool(keys)
     trusted_keys = _load_trusted_keys(context, keys)
@@ -187,13 +188,13 @@ async def verify_exported(
             log_only=log_only,
             progress=partial(show, "verifying"),
         )
-    # Whoever passes a key relies on a signature. Deleting the checkpoint must not turn a forgery into a pass.
+    # Whoever passes a key relies on a signature. Deleting the checkpoint must not make a forgery look valid.
     if has_explicit_keys and report.is_intact and report.signed_position is None:
         raise NotFoundError(
             f"The export in {folder} has no checkpoint to check with the key.",
             next_action="pass a checkpoint with --checkpoint, or omit --key to check everything else",
         )
-    # Nor must replacing it with an older one.
+    # Replacing the checkpoint with an older one must not hide a forgery either.
     if has_explicit_keys and report.signed_position and report.unsigned_events and not accept_unsigned:
         advice = "Pass a later checkpoint with --checkpoint, or accept this with --accept-unsigned."
         report.add_problem(Check.CHECKPOINTS, report.signed_position + 1, f"{report.describe_unsigned()} {advice}")
@@ -233,7 +234,8 @@ async def export(
 ) -> ExportManifest:
     """Export the events and plans of one binding to a new or empty folder.
 
-    If the installation has a signing key, the log is verified and its head is signed, into the folder only.
+    If the installation has a signing key, the log is verified and its head is signed. That checkpoint is saved only in
+    the folder.
     Otherwise the export gets the latest checkpoint in the log.
 
     Raises:
@@ -254,7 +256,7 @@ async def export(
         except ConfigurationError as error:  # An auditor may export, but is kept away from the private keys.
             context.reporter.warning(f"The head of the export was not signed. {error.message}")
         except (TamperingError, LostEventsError) as error:
-            message = f"{error.message} It was exported to {folder} as evidence."
+            message = f"{error.message} The log was exported to {folder} as evidence."
             raise TamperingError(message, next_action=error.next_action) from error
     return manifest
 
@@ -340,7 +342,7 @@ def _require_normal_address(row: BindingRow) -> None:
     """Detect a binding that was given an address under which it would escape verification."""
     if row.binding != row.binding.normalised():
         raise TamperingError(
-            f"The address of the destination {row.binding} is not one that apply-ledger would store.",
+            f"The address of the destination {row.binding} is not in the format that apply-ledger stores.",
             next_action="compare the table ledger.binding with a backup",
         )
 
@@ -351,4 +353,6 @@ async def _require_selected(ledger: Ledger, checkpoint: Checkpoint, selected: Se
     message = f"A checkpoint belongs to {checkpoint.binding}, which is not among the destinations to verify."
     if any(row.binding == checkpoint.binding for row in await ledger.bindings.list_all()):
         raise UsageError(message, next_action="omit --url and --branch")
-    raise TamperingError(message, next_action="check the ledger's address; otherwise its log was removed")
+    raise TamperingError(
+        message, next_action="check that this is the right ledger; if it is, the destination's log has been removed"
+    )

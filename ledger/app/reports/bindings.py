@@ -1,4 +1,7 @@
-"""The status of bindings, as the CLI, the HTTP API and the dashboard show it."""
+"""Report the status of each destination for the CLI, the HTTP API and the dashboard.
+
+In the code, a *binding* is a destination's URL and branch.
+"""
 
 from __future__ import annotations
 
@@ -15,12 +18,14 @@ from ledger.store.ledger import Ledger
 
 
 class WriterView(View):
-    """The lease of a binding."""
+    """The lease that lets one process write to a destination."""
 
-    epoch: int = Field(description="Increases each time a writer claims the binding.")
+    epoch: int = Field(description="A counter that increases each time a writer acquires the destination's lease.")
     host: str | None = Field(description="The host of the lease holder; null if the lease is free.")
     taken_at: datetime | None
-    lease_expires_in: float | None = Field(description="Seconds; negative if expired, null if the lease is free.")
+    lease_expires_in: float | None = Field(
+        description="Seconds until the lease expires; negative if expired, null if the lease is free."
+    )
     live: bool = Field(description="Whether a process holds the lease now.")
 
 
@@ -35,14 +40,16 @@ class BindingView(View):
     head_hash: Sha256
     writer: WriterView
     worker_host: str | None = Field(
-        default=None, description="The host of a worker that serves it. An idle worker holds no lease."
+        default=None, description="The host of a worker that serves the destination. An idle worker holds no lease."
     )
     in_flight: InFlightView | None
-    settle_for: float = Field(description="Seconds left in the settle period that follows a lost response.")
-    projected_position: Position = Field(description="The last event that the projection tables include.")
+    settle_for: float = Field(description="Seconds until writing resumes after a response from Infrahub was lost.")
+    projected_position: Position = Field(description="The position of the last event included in the derived tables.")
     open_commands: int = Field(description="The number of commands that are queued or being executed.")
     oldest_open_command_at: datetime | None
-    freeze: Freeze | None = Field(default=None, description="The freeze that stops all writes to it.")
+    freeze: Freeze | None = Field(
+        default=None, description="The freeze that stops all writes to the destination, if any."
+    )
 
     @property
     def binding(self) -> DestinationBinding:

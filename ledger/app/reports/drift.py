@@ -1,7 +1,8 @@
-"""The ``drift`` command, which reports the manual edits at a destination.
+"""The ``drift`` command, which reports the values that somebody has edited directly in Infrahub.
 
-This module selects the destination and makes sure that no run writes to it during the comparison, because a run's
-writes would look like manual edits. :mod:`ledger.audit.drift` does the comparison.
+:mod:`ledger.audit.drift` finds these manual edits by comparing Infrahub with the ledger. This module selects the
+destination and calls that comparison. It raises an error if a run writes during the comparison, because the run's
+writes would look like manual edits.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ async def _require_no_halted_run(ledger: Ledger, row: BindingRow) -> None:
         else:
             next_action = f"continue the run as `apply-ledger runs show {run.run_id}` suggests"
         raise UnavailableError(
-            f"Cannot list manual edits, because run {run.run_id} is {run.status} after a part of its writes.",
+            f"Cannot list manual edits, because run {run.run_id} is {run.status} and only partly applied.",
             next_action=next_action,
         )
 

@@ -1,7 +1,10 @@
-"""Query what the ledger recorded: its events, and the history and state of objects.
+"""Query the ledger for events, and for the history and recorded state of objects.
 
-``url`` and ``branch`` select bindings, and a filter that matches none raises ``UsageError``. With an ``export``, a
-function verifies that and reads nothing else, and raises ``TamperingError`` if the verification fails.
+The ``url`` and ``branch`` arguments select destinations. If no destination matches them, the functions raise
+``UsageError``.
+
+The ``export`` argument makes a function read an exported log instead of the database. The export is verified first, and
+a failed verification raises ``TamperingError``.
 """
 
 from __future__ import annotations
@@ -105,7 +108,7 @@ class ExportInput:
 
 
 class HistoryReader(Protocol):
-    """What a filter selects in a database, in an export or on a server."""
+    """A reader for the changes that match a filter, in a database, in an export or on a server."""
 
     def iter_pages(self) -> AsyncIterator[list[FieldChange]]:
         """Yield the changes in pages that are not empty, oldest first within each binding."""
@@ -122,7 +125,7 @@ class HistoryReader(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class SelectedHistory:
-    """What a filter selects in each binding of a ledger. Only an export has a ``verification``."""
+    """The changes that match a filter in each binding of a ledger. Only an export has a ``verification``."""
 
     ledger: Ledger
     where: ChangeFilter
@@ -198,7 +201,7 @@ def _is_selected(selection: Selection, entry: HistoryEntry) -> bool:
     if run_has_actor and run_has_reason:
         return True
 
-    # What the run lacks must come from a single edit or choice, so that one user is not found by another's ticket.
+    # The remaining criteria must match a single edit or choice, so that a user is not matched with another's ticket.
     statements = [(change.choice.actor, change.choice.reason) for change in entry.changes.values() if change.choice]
     fields: list[str | None] = list(entry.changes)
     for field in fields or [None]:
@@ -233,8 +236,8 @@ async def _open_origin(
 ) -> AsyncIterator[_Origin]:
     """Open the database, or else verify an export and load it.
 
-    An export must reach the ``start`` of a period, and the point ``at`` which a state is asked for. Without such a
-    point, a warning says where it ends, unless it reaches the period's ``end``.
+    An export must extend to ``start``, and to ``at`` if that is given. Without ``at``, a warning is shown if the export
+    does not extend to ``end``.
     """
     if export is None:
         yield _Origin(await context.get_existing_ledger(), url, branch)
@@ -282,11 +285,11 @@ async def open_history(
 async def select_history(
     context: Context, where: ChangeFilter, *, url: str | None, branch: str | None
 ) -> SelectedHistory:
-    """Select changes in the ledger, once it has recorded any merge. The errors are those of ``resolve_filter``."""
+    """Select changes in the ledger, after recording any merges. See ``resolve_filter`` for the errors."""
     ledger = await context.get_existing_ledger()
     await try_noticing_endings(context, url)
     rows = await select_bindings_in_use(ledger, url, branch)
-    await ledger.projections.catch_up()  # Also the tables of merged branches, which have their operations.
+    await ledger.projections.catch_up()  # This includes merged branches, whose tables contain the merged operations.
     return await resolve_history(ledger, rows, where, context.reporter)
 
 
@@ -313,7 +316,7 @@ async def blame(
 ) -> list[Blame]:
     """Return the value, owner and last change of each field of an object, now or ``at`` a position or time.
 
-    The terms, the order and the errors are those of ``Application.history``.
+    The terms, the order and the errors are the same as for ``Application.history``.
     """
     selector = parse_selector(terms)
     async with _open_origin(context, export, url, branch, at=at) as origin:
@@ -447,7 +450,7 @@ class _Range(NamedTuple):
 async def _list_selected_ranges(
     ledger: Ledger, rows: Sequence[BindingRow], where: EventFilter, nodes: Sequence[Node]
 ) -> list[_Range]:
-    """Return the parts of the logs that a filter selects. ``nodes`` are those of its selector."""
+    """Return the parts of the logs that a filter selects. ``nodes`` are the matches of its selector."""
     selected = []
     for row in rows:
         lower = max(where.after, await resolve_lower_bound(ledger, row, where.start))

@@ -1,13 +1,15 @@
-"""Who supplies what: the values that each source owns, agrees with or disputes, by kind and field.
+"""Count the values that each source supplies, by kind and field.
 
-For example, NetBox has 72 devices, a sheet gives 40 of them a serial number, and a discovery tool has one for 31:
+A source either owns a value, agrees with the owner, or conflicts with the owner. For example, NetBox supplies the names
+of 72 devices. A spreadsheet supplies 40 serial numbers. A discovery tool supplies 31 serial numbers, including 2 that
+are open conflicts:
 
     DcimDevice       netbox      sheet     discovery
     serial_number                40 owned  2 owned, 27 agree, 2 open
     name             72 owned
 
-PostgreSQL counts them, and selects the objects behind a number one page at a time. A branch has only the objects whose
-claims it has changed.
+PostgreSQL does the counting, and lists the counted objects one page at a time. For a branch other than the default
+branch, the report includes an object only if its ownership record has changed on that branch.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.ownership import ValueCount
 
 ValueStatus = Literal["owned", "agreed", "open", "resolved"]
-"""What became of a source's value. The last two are conflicts. Precedence or a person has ``resolved`` some."""
+"""The status of a source's value. ``open`` is an undecided conflict, and ``resolved`` is a decided conflict."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +80,7 @@ class ClaimedValue(NamedTuple):
 
 
 class ValuePage(NamedTuple):
-    """Some of the values that a filter selects, and the number of all of them."""
+    """One page of the values that match a filter, and the total number of matches."""
 
     values: list[ClaimedValue]
     total: int
@@ -99,7 +101,7 @@ class Supply:
         return self.binding.branch.startswith(BRANCH_PREFIX)
 
     def get_status(self, count: ValueCount) -> ValueStatus:
-        """Return what became of some values."""
+        """Return the status of a group of counted values."""
         if count.source == count.owner:
             return "owned"
         if not count.differs:
@@ -160,7 +162,7 @@ def list_sources(kinds: Iterable[KindSupply]) -> list[str]:
 async def read_supply(
     ledger: Ledger, row: BindingRow, kind: str | None = None, *, only_conflicts: bool = False
 ) -> Supply:
-    """Count the values of a binding, or those of one kind. That reads all its objects, unless ``only_conflicts``."""
+    """Count the values of a binding or of one kind. This reads all the objects, unless ``only_conflicts`` is set."""
     counts = await ledger.ownership.count_claimed_values(row.id, kind, only_conflicts=only_conflicts)
     is_branch = await ledger.ownership.read_base(row.id, row.head_position) is not None
     return Supply(row, is_branch, await ledger.ownership.read_precedence(row.id), counts)

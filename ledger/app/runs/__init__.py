@@ -1,5 +1,7 @@
-"""Committing plans, deciding on them and following their runs.
+"""Commit plans, approve or reject them, and monitor their runs.
 
-``submit`` stores a command, and ``execution`` waits for its run. If no worker serves the destination, ``local_writer``
-applies it in this process. ``decisions`` approves or rejects a plan that waits.
+* ``submit`` queues a command, such as the commit of a plan.
+* ``execution`` waits for the resulting run.
+* ``local_writer`` applies the plan in the current process if no worker is running for the destination.
+* ``decisions`` approves or rejects a plan that is waiting for approval.
 """

@@ -1,4 +1,7 @@
-"""Noticing that branches were merged or deleted, before a use case relies on the ledger."""
+"""Detect Infrahub branches that were merged or deleted, and record those events in the ledger.
+
+Commands call this module before they read the ledger, so that their results include recent merges.
+"""
 
 from __future__ import annotations
 
@@ -82,10 +85,11 @@ async def notice_endings(
     def announce_wait_or_fail(name: str) -> None:
         if claim is None and not is_served:
             raise UnavailableError(
-                f"Branch '{name}' or its proposal has ended, and this login cannot record that.",
-                next_action="have a worker started, then try again",
+                f"Branch '{name}' was merged or deleted, or its Proposed Change was closed. "
+                "This database login cannot record that in the ledger.",
+                next_action="make sure that a worker is running, then try again",
             )
-        context.reporter.info(f"Waiting until the end of branch '{name}' is complete and recorded.")
+        context.reporter.info(f"Waiting until the ledger records that branch '{name}' was merged, deleted or closed.")
 
     infrahub = infrahub or build_infrahub_settings(context.settings, destination)
     # The destination's own branch may be the one that is gone.
@@ -94,7 +98,7 @@ async def notice_endings(
 
 
 async def try_noticing_endings(context: Context, url: str | None = None) -> None:
-    """Notice the endings on one server or all, or warn. This is for queries, which must also work without Infrahub."""
+    """Record merged and deleted branches, but only warn on failure, because queries must work without Infrahub."""
     ledger = await context.get_ledger()
     open_branches = await ledger.branches.list_open_lives(None if url is None else parse_url_option(url))
     destinations = {destination.binding.url: destination for destination in context.settings.destination}
@@ -104,12 +108,12 @@ async def try_noticing_endings(context: Context, url: str | None = None) -> None
             async with asyncio.timeout(_QUERY_TIMEOUT_SECONDS):
                 await notice_endings(context, destination)
         except (ApplyLedgerError, TimeoutError) as error:
-            cause = error.message if isinstance(error, ApplyLedgerError) else "Checking it took too long."
+            cause = error.message if isinstance(error, ApplyLedgerError) else "The check took too long."
             context.reporter.warning(f"A merge into {base} may not be recorded yet. {cause}")
 
 
 async def watch_branches(context: Context, stop: asyncio.Event) -> None:
-    """Record merges and deletions until ``stop`` is set, so that they show although no plan is made."""
+    """Record merges and deletions until ``stop`` is set, so that they appear even if no plan is made."""
     destinations = {destination.binding.url: destination for destination in context.settings.destination}
     while not stop.is_set():
         for destination in destinations.values():

@@ -1,4 +1,8 @@
-"""Having unknown outcomes checked before a plan relies on the ledger."""
+"""Check the writes whose outcome is unknown, before a new plan is created.
+
+If the response to a write was lost, the ledger does not know whether the write succeeded. The check reads Infrahub to
+find out, so that the new plan is based on accurate records.
+"""
 
 from __future__ import annotations
 
@@ -21,10 +25,11 @@ _WORKER_SECONDS = 10.0
 
 
 async def check_unknown_outcomes(context: Context, destination: DestinationSettings) -> None:
-    """Make the checks that are left on a destination's server, or wait for the process that makes them.
+    """Check the unknown outcomes on a destination's server, or wait for another process to check them.
 
-    A write that is seen changes ownership, and makes the earlier plans of its source stale. This therefore waits for
-    the settle period of the destination's own branch. A check that cannot be made stays for the next writer.
+    A write that turns out to have succeeded changes ownership, and makes its source's earlier plans stale. This
+    function therefore waits for the settle period of the destination's own branch. If a check is not possible now, it
+    is left for the next writer.
     """
     ledger = await context.get_ledger()
     for row in await ledger.events.list_unchecked_bindings(destination.binding.url):
@@ -41,7 +46,7 @@ async def check_unknown_outcomes(context: Context, destination: DestinationSetti
 
 async def _wait_for_checks(context: Context, row: BindingRow) -> None:
     ledger = await context.get_ledger()
-    context.reporter.info(f"Waiting for the writer to check an earlier request to {row.binding}.")
+    context.reporter.info(f"Waiting for the writer to check the outcome of an earlier request to {row.binding}.")
     deadline = time.monotonic() + row.settle_for + _WORKER_SECONDS
     while await ledger.events.list_unchecked_writes(row.id):
         if time.monotonic() > deadline:

@@ -1,4 +1,7 @@
-"""Decisions on waiting plans. The database checks who may decide, so no front end can skip the rules (ADR 0032)."""
+"""Approve or reject plans that are waiting for a decision.
+
+The database itself checks who may decide, so no user interface can bypass the approval rules (ADR 0032).
+"""
 
 from __future__ import annotations
 
@@ -56,18 +59,18 @@ async def approve_plan(
     Args:
         context: The installation and the caller, whom the log names if there is no token.
         run: The name of a committed run.
-        reason: Why. It is recorded permanently.
+        reason: The reason for the decision. It is recorded permanently.
         token: An approver's token, which is needed if an approval rule applies. For a local caller, it defaults to the
             setting ``approver_token``.
-        expected_checksum: The checksum of the reviewed plan. Defaults to that of the run.
+        expected_checksum: The checksum of the reviewed plan. Defaults to the run's checksum.
         target: Selects the destination, if the run has several or was committed with ``allow_destination_change``.
-        confirm_lift: Is given the run's rejection, which may be newer than the caller's review, and returns whether to
-            lift it. If not, which is the default, the approval is refused.
+        confirm_lift: A callback that receives the run's rejection and returns whether to lift it. The rejection may be
+            newer than the caller's review. By default, the rejection stays and the approval is refused.
 
     Raises:
         UsageError: The reason is empty or too long, or several plans have this ID and no checksum is given.
         ForbiddenError: The decision needs an approver's token, or the token's owner committed the plan.
-        ConflictError: The run's state does not allow the decision, or it has another checksum.
+        ConflictError: The run's state does not allow the decision, or the checksum does not match.
         DestinationFrozenError: The destination is frozen. The request goes on waiting.
     """
     validate_decision_reason(context, reason)
@@ -80,7 +83,7 @@ async def approve_plan(
         ]
         require_one_plan(context, run_id, [commit.plan_checksum for commit in commits if commit is not None])
     if any(proposal.run_id == run_id for proposal in await ledger.proposals.list_open(row.url)):
-        await try_noticing_endings(context, row.url)  # A person may have just closed it, which is a rejection.
+        await try_noticing_endings(context, row.url)  # A person may have just rejected the run by closing its proposal.
     approval = await _get_approval(ledger, row, run_id)
     require_named_destination(approval, row.binding, target)
     if warning := await describe_outdated_request(ledger, row.id, approval):
@@ -117,8 +120,8 @@ async def reject_plan(
     """Reject a waiting plan. Later passes skip its changes for as long as the source asks for them.
 
     ``only`` limits the rejection to some objects, each given by its name, by its kind and name, or by its id. The
-    changes that do not need them go on waiting, as the run that the result names as ``remainder``. For the other
-    arguments and the errors, see :func:`approve_plan`.
+    changes that do not depend on those objects keep waiting, in the run that the result names as ``remainder``. For the
+    other arguments and the errors, see :func:`approve_plan`.
     """
     validate_decision_reason(context, reason)
     ledger = await context.get_ledger()
@@ -164,7 +167,7 @@ def select_checksum(planned: str, expected: str | None) -> str:
 
 
 def require_one_plan(context: Context, run_id: str, committed: Collection[str]) -> None:
-    """Raise ``UsageError`` if a run's ID stands for several plans, so that the caller may have reviewed another one.
+    """Raise ``UsageError`` if several plans share a run's ID, because the caller may have reviewed the wrong plan.
 
     Args:
         context: The installation, whose saved plans count unless the caller is on another host.
@@ -182,7 +185,7 @@ def require_one_plan(context: Context, run_id: str, committed: Collection[str]) 
 
 
 def require_named_destination(approval: Approval, binding: DestinationBinding, target: Target) -> None:
-    """Raise ``UsageError`` if a run may go elsewhere than its plan says, and the caller has not named that place."""
+    """Raise ``UsageError`` if a run's destination may differ from its plan's, and the caller has not named it."""
     is_named = target.binding_id is not None or bool(target.url and target.branch)
     if approval.request.policy.allow_destination_change and not is_named:
         options = shlex.join(["--url", binding.url, "--branch", binding.branch])
@@ -197,7 +200,7 @@ def _get_decider(context: Context, token: SecretStr | None) -> SecretStr | Princ
 
 
 def select_approver_token(context: Context, token: SecretStr | None) -> SecretStr | None:
-    """Return the given token, or else that in the caller's settings. Raise ``ForbiddenError`` if it is malformed."""
+    """Return the given token, or else the token in the settings. Raise ``ForbiddenError`` if it is malformed."""
     if token is None and not context.is_on_behalf:
         token = context.settings.approver_token
     text = token.get_secret_value().strip() if token else ""
@@ -228,7 +231,7 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[T
             raise UsageError(
                 f"The plan changes no object named {index.with_close_match(name)}.",
                 next_action=f"use a name or an id from `apply-ledger show {run}`; "
-                "an object in a cascade goes with the one whose delete removes it",
+                "for a cascaded delete, name the object whose deletion causes the cascade",
             )
         if len(matches) > 1:
             choices = ", ".join(f"{item.target} ({item.action or 'release'} {item.kind})" for item in matches)
@@ -263,7 +266,7 @@ async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, pl
         is_same_source = (sync.binding_id, sync.source) == (binding_id, source)
         if is_same_source and sync.last_check is not None and sync.last_check > planned_at:
             if sync.error and sync.error_code != FailureCause.PERMISSION_DENIED:  # That pass has read the source.
-                return f"The last pass of {sync.name} has failed since"
+                return f"The last pass of {sync.name} has failed"
             checked_at = sync.last_check
     unfrozen_at = await ledger.freezes.get_unfrozen_at(binding_id)
     if unfrozen_at is not None and unfrozen_at > checked_at:

@@ -1,4 +1,4 @@
-"""The dry run: the writer's admission of a saved plan, without the run that would follow it."""
+"""Perform a dry run: check a saved plan as the writer would, but do not apply the plan."""
 
 from __future__ import annotations
 

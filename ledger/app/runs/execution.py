@@ -1,4 +1,7 @@
-"""Reading runs from the database, and writing or following them until they end."""
+"""Read runs from the database, and wait for a run to end.
+
+The waiting process either executes the run itself, or monitors the progress of another process.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ class WaitOptions:
         timeout: Seconds after which the wait ends with ``UnavailableError``. The run stays open. This sets ``detach``.
         stop: Stops the run after the operation in flight if this process is the writer. Otherwise ends the wait.
         detach: Ends the wait after the operation in flight and leaves the run open.
-        may_write: False only follows the run, even if no other process writes it.
+        may_write: Whether this process may execute the run. If False, it only monitors the run.
     """
 
     timeout: float | None = None
@@ -111,7 +114,7 @@ def format_run_arguments(name: str, target: Target) -> str:
 
 
 def format_apply_command(name: str, checksum: str | None, policy: Policy, target: Target = Target()) -> str:
-    """Return the shell command that applies a plan with a policy. An open run accepts only that of its commit."""
+    """Return the shell command that applies a plan with a policy. An open run accepts only its original policy."""
     command = f"apply-ledger apply {format_run_arguments(name, target)} --expected-checksum {checksum}"
     for field, value in policy.model_dump(exclude_defaults=True).items():
         option = "--" + field.replace("_", "-")
@@ -126,7 +129,7 @@ def format_apply_command(name: str, checksum: str | None, policy: Policy, target
 
 def format_continue_command(run: Run, name: str, target: Target) -> str | None:
     """Return the shell command that continues an open run, or None if it might write to another destination."""
-    if run.policy.allow_destination_change:  # The commit may have named one that ``target`` does not.
+    if run.policy.allow_destination_change:  # The commit may have named a destination other than ``target``.
         return None
     return format_apply_command(name, run.plan_checksum, run.policy, target)
 

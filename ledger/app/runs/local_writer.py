@@ -1,6 +1,7 @@
-"""Applying a committed run: creating this process's writer, waiting for the run, and noting its result in ``run.json``.
+"""Apply a committed plan from the current process, and save the result in ``run.json``.
 
-The process writes the run itself if the destination has no other writer. Otherwise it follows the run in the ledger.
+Only one process may write to a destination at a time. If the destination has no other writer, this process applies the
+plan. Otherwise, this process monitors the run's progress in the ledger.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     from consumers.writer.writer import BindingWriter
 
 POLL_INTERVAL = 0.5
-"""Seconds between looks at a run that another process writes. The first looks follow each other sooner."""
+"""Seconds between polls of a run that another process executes. The first polls are more frequent."""
 
 
 @dataclass
@@ -52,15 +53,15 @@ class RunWaiter:
         """Return whether a command that would start or continue the run is open.
 
         Raises:
-            LostEventsError: It is open, but no writer will execute it until somebody accepts a loss of events.
-            DestinationFrozenError: It is open during a freeze, which can last for days.
+            LostEventsError: The command is open, but no writer will execute it until somebody accepts a loss of events.
+            DestinationFrozenError: The command is open during a freeze, which can last for days.
         """
         commands = await self.ledger.inbox.list_open_commands(self.binding_id)
         is_open = any(command.run_id == self.run_id and command.kind != "stop" for command in commands)
         if is_open and (row := await self.ledger.bindings.get_by_id(self.binding_id)):
             await require_no_loss(self.ledger, row.binding)
             advice = (
-                f"run {self.run_id} stays queued and goes on after the freeze, "
+                f"run {self.run_id} stays queued and continues after the freeze, "
                 f"unless you stop it with `apply-ledger stop {self.run_id}`"
             )
             await self.ledger.freezes.require_unfrozen(self.binding_id, advice)
@@ -110,7 +111,9 @@ class RunWaiter:
         except LeaseHeldError as error:
             if "host" in error.facts:
                 notice = f"The writer on {error.facts['host']} (running since {error.facts['since']}) applies this run."
-                self._notify(notice, f" Should it stop, this process takes over in {error.facts['seconds']:.0f} s.")
+                self._notify(
+                    notice, f" If that writer stops, this process takes over in {error.facts['seconds']:.0f} s."
+                )
             return False
         except (FencedError, LeaseLostError, LeaseExpiringError) as error:
             self._notify(f"Waiting for the next writer. {error.message}")

@@ -1,10 +1,13 @@
-"""The one path by which the command line, the HTTP API, the dashboard and Python callers submit commands.
+"""Submit the commands that commit a plan, resume a run or stop a run.
 
-A commit goes into the inbox, or to a Kafka topic from which an intake moves it there. All other commands go straight
-to the database. Submitting the same command twice is safe (G7).
+The command line, the HTTP API, the dashboard and the Python API all use this module.
 
-Repeating ``apply`` resumes a failed run, so that a pipeline's retry button works. A repeated commit alone never resumes
-a run, because a message can be delivered twice without anybody asking for a retry.
+Commands are queued in the *inbox*, a table in the database. A commit can also be published to Kafka, in which case a
+worker copies the commit to the inbox. All other commands go directly to the database. Submitting the same command twice
+is safe (G7).
+
+Running ``apply`` again resumes a failed run, so that a CI pipeline's retry button works. A duplicate commit message
+does not resume a failed run, because a message can be delivered twice even though nobody asked for a retry.
 """
 
 from __future__ import annotations
@@ -56,7 +59,7 @@ _RETRY_OBSTACLES: Mapping[inbox.RetryObstacle, str] = {
     "stopped": "the run was stopped",
     "later_commit": "a revert or another plan of its source has been committed since",
     "paused": "its sync is paused",
-    "later_pass": "its source has had a later pass",
+    "later_pass": "its source has been synced again since",
 }
 
 
@@ -94,7 +97,9 @@ class Receipt(View):
     position: int | None
     message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
     message_body: SkipJsonSchema[bytes | None] = Field(default=None, exclude=True, repr=False)
-    served: bool | None = Field(description="Whether a worker serves the destination. null for a published commit.")
+    served: bool | None = Field(
+        description="Whether a worker serves the destination. Null if the commit was sent to Kafka."
+    )
 
 
 class IdempotencyConflictError(ConflictError):
@@ -154,7 +159,7 @@ async def resume_run(
 
 
 async def check_retry(context: Context, binding: DestinationBinding, run_id: str) -> bool:
-    """Return whether applying a run again resumes it. If the run has ended early and stays so, say why."""
+    """Return whether applying a run again resumes it. If an unfinished run will not be resumed, report why."""
     ledger = await context.get_ledger()
     row = await ledger.bindings.get(binding)
     run = None if row is None else await ledger.runs.get(row.id, run_id)
@@ -168,7 +173,7 @@ async def check_retry(context: Context, binding: DestinationBinding, run_id: str
         return False
     if obstacle is not None:
         context.reporter.warning(
-            f"Nothing was tried, because {_RETRY_OBSTACLES[obstacle]}. This is the earlier result."
+            f"The run was not retried, because {_RETRY_OBSTACLES[obstacle]}. This is the earlier result."
         )
     return obstacle is None
 
@@ -288,7 +293,7 @@ def parse_whole_checksum(text: str) -> str:
     if not re.fullmatch(r"[0-9a-f]{64}", checksum):
         raise UsageError(
             "The expected checksum does not consist of 64 hexadecimal digits.",
-            next_action="copy all of it from `apply-ledger show RUN`",
+            next_action="copy the whole checksum from `apply-ledger show RUN`",
         )
     return checksum
 
@@ -405,7 +410,7 @@ def _check_branch_variable(context: Context, planned: DestinationBinding, policy
 
 
 async def send_commit(context: Context, commit: PlanCommit, destination: DestinationSettings) -> Receipt:
-    """Publish a new commit if Kafka is configured. Submit any other directly to the inbox."""
+    """Publish a new commit to Kafka, if that is configured. Submit all other commits directly to the inbox."""
     ledger = await context.get_ledger()
     await require_single_binding(ledger, destination.binding, destination.alias_bindings)
     await context.witness.check(ledger, commit.binding)
@@ -414,7 +419,7 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
         await check_new_address(context, destination)
     if row is not None:
         earlier = await ledger.inbox.get_run_commit(row.id, commit.run_id)
-        if earlier is not None:  # Only the inbox can say at once what a repeat does.
+        if earlier is not None:  # Only the inbox can report the effect of a repeated commit immediately.
             stored = await _repeat_or_resume(context, row, commit, earlier)
             return await build_receipt(ledger, row, commit.run_id, stored)
     # Kafka cannot vouch for an actor, so an authenticated commit bypasses it.
@@ -446,12 +451,12 @@ async def _repeat_or_resume(
             )
     asks_for_other_policy = commit.policy not in (earlier.policy, Policy(deliver=earlier.policy.deliver))
     if asks_for_other_policy:
-        context.reporter.warning("The run keeps the policy of its first commit. Use `resume` to change it.")
+        context.reporter.warning("The run keeps the options of its first commit. Use `resume` to change them.")
     return stored
 
 
 async def publish(context: Context, commit: PlanCommit, binding_id: int | None) -> Receipt:
-    """Publish a commit to Kafka. ``binding_id`` is that of its destination, if that is known."""
+    """Publish a commit to Kafka. ``binding_id`` identifies the destination, if known."""
     from producers.publish import publish_commit  # The Kafka client is slow to import.
 
     location = await publish_commit(context.settings.kafka, commit)
@@ -473,7 +478,9 @@ async def publish(context: Context, commit: PlanCommit, binding_id: int | None) 
 async def _get_binding(bindings: BindingQueries, binding_id: int) -> BindingRow:
     row = await bindings.get_by_id(binding_id)
     if row is None:
-        raise NotFoundError(f"There is no binding {binding_id}.", next_action="list them with GET /api/v1/bindings")
+        raise NotFoundError(
+            f"There is no destination with the ID {binding_id}.", next_action="list the IDs with GET /api/v1/bindings"
+        )
     return row
 
 

@@ -1,7 +1,7 @@
-"""Making the files of a committed plan available to every worker, and removing them afterwards (ADR 0050).
+"""Upload a plan's files to the database, so that any worker can apply the plan (ADR 0050).
 
-They go into the database. An upload is as untrusted as any plan: the checks here only keep rubbish out, and the writer
-verifies the files again (G1).
+Uploaded plans are not trusted. The checks in this module only catch invalid uploads early, and the writer verifies the
+files again before applying the plan (G1). Uploads are removed when they are no longer needed.
 """
 
 from __future__ import annotations
@@ -34,7 +34,8 @@ MAX_UNCOMMITTED_UPLOADS = 50
 async def upload_plan(context: Context, commit: PlanCommit) -> None:
     """Copy a plan from ``cache_dir`` to the database, where a writer in any folder or on any host finds it.
 
-    A process that expects to write the run does so too. It may be killed, and the run may be approved or resumed later.
+    The plan is uploaded even if this process expects to apply it, because the process may be killed, or the run may be
+    approved or resumed later.
 
     Raises:
         DestinationFrozenError: The commit is new, and its destination is frozen.
@@ -75,7 +76,7 @@ async def accept_upload(
 
     row = await ledger.bindings.get(commit.binding)
     is_repeat = row is not None and await ledger.inbox.get_run_commit(row.id, commit.run_id) is not None
-    if will_publish and not is_repeat:  # Only the inbox can say at once what a repeat does.
+    if will_publish and not is_repeat:  # Only the inbox can report the effect of a repeated commit immediately.
         return None
     return await send_commit(context, commit, destination)
 
@@ -90,11 +91,12 @@ async def check_upload(context: Context, sent: PlanCommit, files: Mapping[str, b
 
 
 def _adopt_commit(context: Context, sent: PlanCommit) -> tuple[PlanCommit, DestinationSettings]:
-    """Return a commit with the caller's identity in place of the one that it claims, and its declared destination."""
+    """Return the commit, attributed to the actual caller, and its declared destination."""
     decode_commit(encode_commit(sent))  # An uploaded commit must pass the same checks as a published one.
     if sent.artifact != f"{sent.source}/{sent.run_id}":  # It could take the place of another source's plan.
         raise UsageError(
-            "The commit's artifact is not its own source and run.", next_action=f"set it to {sent.source}/{sent.run_id}"
+            "The commit's `artifact` field does not match its source and run ID.",
+            next_action=f"set it to {sent.source}/{sent.run_id}",
         )
     destination = context.settings.get_destination(sent.binding)
     return sent.model_copy(update={"binding": destination.binding}).attribute_to(context.principal), destination
@@ -106,7 +108,7 @@ async def _unpack(commit: PlanCommit, files: Mapping[str, bytes]) -> AsyncIterat
     for name in files:
         if not is_run_file(name):
             raise UsageError(
-                f"The upload has a file {short_repr(name)}, which is no part of a plan.",
+                f"The upload has a file {short_repr(name)}, which is not part of a plan.",
                 next_action="send only the files in plan/ and A/, each named by its path in the run directory",
             )
     with TemporaryDirectory(prefix="apply-ledger-upload-") as root:
@@ -123,7 +125,7 @@ def _verify(commit: PlanCommit, raw: RawPlanArtifact) -> None:
     raise_for_findings(verify_plan(artifact=raw, run_id=commit.run_id, config_version=commit.config_version))
     if manifest.source not in (None, commit.source):
         raise UsageError(
-            f"The plan is of source {short_repr(manifest.source)}, but its commit names '{commit.source}'.",
+            f"The plan belongs to source {short_repr(manifest.source)}, but its commit names '{commit.source}'.",
             next_action="copy the source from the plan's manifest",
         )
 

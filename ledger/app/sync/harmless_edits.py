@@ -1,15 +1,17 @@
-"""Deciding whether an edit of an existing object leaves a source's last plan as it is (ADR 0034).
+"""Recognise edits that cannot affect a source's plan, so that its sync can skip planning (ADR 0034).
 
-Suppose that NetBox maps the description of ports, and a discovery tool their MAC address. NetBox's pass writes a new
-description to eth0. That moves the update time of eth0, and changes NetBox's claim on it. The next passes find both:
+Suppose that NetBox supplies the descriptions of ports, and a discovery tool supplies their MAC addresses. The NetBox
+sync writes a new description to port eth0. The write changes the port's update time in Infrahub. It also changes
+NetBox's *claim*, which is the ledger's record of the values that NetBox supplied. Both syncs notice these changes the
+next time they run:
 
-* The discovery tool fetches eth0, and finds the name and the MAC address that it has cached. The claims differ only in
-  the description, which it does not read.
-* NetBox fetches eth0, and finds what it has cached, apart from the description, which is the one that it has written.
-  The claims differ only by its own run.
+* The discovery sync fetches eth0, and finds that the name and MAC address still match its cache. Only the description
+  has changed in the ledger, and this sync does not read descriptions.
+* The NetBox sync fetches eth0, and finds that only the description differs from its cache. That difference is expected,
+  because this sync wrote the description and updated the claim itself.
 
-So neither has to plan. These rules do not work out what an edit would change in a plan. They only recognise the edits
-that change nothing, and everything else is left to the planner.
+Neither sync needs a new plan. This module recognises only edits that have no effect. Any other edit causes the planner
+to run.
 """
 
 from __future__ import annotations
@@ -49,12 +51,12 @@ class EditRules:
     def are_objects_as_expected(
         self, edited: Set[str], cached: Mapping[str, ObservedObject], fetched: Mapping[str, ObservedObject]
     ) -> bool:
-        """Return whether Infrahub has what the plan has read, apart from exactly what it has written.
+        """Return whether Infrahub still has the values that the plan read, except for the values that it wrote.
 
         Args:
             edited: The nodes whose update time has moved.
-            cached: What the plan has read of the nodes that may have changed, by id.
-            fetched: What Infrahub has for those now.
+            cached: The cached state of the nodes that may have changed, by id.
+            fetched: The current state of those nodes in Infrahub.
         """
         if not edited.isdisjoint(self.footprint.open_nodes):
             return False
@@ -80,14 +82,14 @@ class EditRules:
 
         if _get_links(found) != _get_links(cached) | written.links | written.peers:
             return False
-        # A default satisfies a row's null. The same value does not once somebody has set it.
+        # A default value satisfies a row's null, but the same value does not if somebody has set it explicitly.
         other_origins = set(found.inherited) ^ set(cached.inherited)
         return other_origins <= {*written.values, *written.links, *written.peers}
 
     # In the ledger
 
     async def is_run_harmless(self, ledger: Ledger, binding_id: int, run_id: str, *, is_own: bool) -> bool:
-        """Return whether the claims of an applied run leave the plan as it is. ``is_own`` if it is the plan's run."""
+        """Return whether an applied run's claims leave the plan unchanged. ``is_own`` marks the plan's own run."""
         ownership = await ledger.ownership.read_for_run(binding_id, run_id)
         relinked: set[str] = set()
         for node_id in ownership.changed:
@@ -114,8 +116,8 @@ class EditRules:
         if not same_bytes(_describe_object(before), _describe_object(after)):
             return False
         if is_own:
-            # The plan has foreseen its own values. But it announces a gap, which must not be said twice. And if it
-            # lets go of a field in a conflict, that field gets another owner and another value.
+            # The plan already accounts for its own values, with two exceptions. A newly missing value is reported, and
+            # that report must not be repeated. Releasing a field in a conflict gives the field a new owner and value.
             return before.collect_unstated() == after.collect_unstated() and not any(before.iter_conflicts())
         names = self._list_read_fields(before.kind)
         return same_bytes(_describe_fields(before, names), _describe_fields(after, names))
@@ -146,7 +148,7 @@ def _get_links(item: ObservedObject) -> dict[str, Any]:
 
 
 def _describe_object(owned: ObjectOwnership) -> dict[str, Any]:
-    """Return what concerns an object as a whole, such as who maps it and under which name."""
+    """Return the ownership data that is not specific to a field, such as who maps it and under which name."""
     described = owned.model_dump(exclude={"claims", "owners", "released", "baseline_overrides"})
     described["claims"] = {name: claim.model_dump(exclude=_FIELDS_OF_A_CLAIM) for name, claim in owned.claims.items()}
     return described

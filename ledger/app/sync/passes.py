@@ -1,19 +1,24 @@
-"""One pass of a sync, for the ``sync`` command and the scheduler alike.
+"""Run one *pass*: a single execution of a sync, started by the ``sync`` command or by the scheduler.
 
-Suppose that a source has a new site, and has dropped a device whose delete needs approval. The pass then:
+Suppose that a site was added to the source, and a device was removed. Deleting the device requires approval. The pass
+takes these steps:
 
-1. plans, which saves a *safe* plan that creates the site and a *held* plan that deletes the device;
-2. applies the safe plan;
-3. proposes a run that was approved earlier, if that had to wait for another proposal;
-4. returns to step 1 for another *round*, if a new plan can get further, such as past a refused write;
-5. requests a decision on the held plan, unless an earlier pass has. If that plan is stale, it also returns to step 1;
-6. restores the links that were removed for a replacement, if a run has failed halfway through one.
+1. Create two plans. The *safe* plan needs no approval, and creates the site. The *held* plan must wait for approval,
+   and deletes the device.
+2. Apply the safe plan.
+3. Resume any approved run that was waiting for an earlier Proposed Change to be merged or closed.
+4. Return to step 1 if a new plan can make more progress, for example by skipping a write that Infrahub refused. Each
+   iteration is called a *round*.
+5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, return to
+   step 1.
+6. If a run failed while replacing an object, restore the links that were removed to prepare for the replacement.
 
-The steps only note what has happened, in a :class:`_Round`. From the rounds, :class:`_Report` derives everything that
-the pass says about itself: its result, its exit code, and what it records as the status of the sync.
+The steps store their results in a :class:`_Round`. At the end, :class:`_Report` uses the rounds to compute the overall
+result, the exit code and the sync's new status.
 
-Before all that, the pass waits for the queued runs of its source (:mod:`ledger.app.sync.queued_runs`). If nothing has
-then changed that the last pass has read, it repeats that pass's report (:mod:`ledger.app.sync.shortcut`).
+Before step 1, the pass waits for any queued runs of the same source (:mod:`ledger.app.sync.queued_runs`). It then
+checks whether its inputs have changed since the previous pass. If they have not, the pass skips all six steps and
+repeats the previous report (:mod:`ledger.app.sync.shortcut`).
 """
 
 from __future__ import annotations
@@ -84,13 +89,13 @@ class SyncResult(BaseModel):
         outcome: ``unchanged`` if there was nothing new to write or record, ``declined`` if the last plan was not
             confirmed or the pass was stopped before it, ``duplicate`` if the only changes already waited for a decision
             or a merge, and otherwise ``committed``. A ``declined`` pass can have ``earlier_runs``.
-        shortcut: Whether nothing has changed since an earlier pass, so that no rows were read. ``plan`` is its plan,
-            in which the objects that it has updated count as unchanged.
+        shortcut: Whether no rows were read, because nothing has changed since an earlier pass. ``plan`` is then the
+            earlier pass's plan, with its updated objects counted as unchanged.
         plan: The last plan of the pass. Its ``findings`` are the open problems.
-        run: The approved run that the pass has resumed after its last plan, or else the run of that plan's safe
-            changes, or else ``held_run``, or else the last of ``earlier_runs``, or else that of the open proposal.
+        run: The first of these that exists: the approved run that was resumed after the last plan, the run of that
+            plan's safe changes, ``held_run``, the last of ``earlier_runs``, or the open proposal's run.
         held_run: The run of the held changes, which may be from an earlier pass. If two requests wait, this is the
-            further one, and ``plan.waits_for`` names the oldest.
+            newer request, and ``plan.waits_for`` names the oldest.
         earlier_runs: The runs after which the pass planned again or resumed an approved run, oldest first. Together
             with ``run`` and ``held_run``, these are all runs of the pass.
         exit_code: The exit status of ``sync``. Check it, because a failed run raises no error.
@@ -115,7 +120,8 @@ class Prompts:
         preview: Receives each plan before it is committed.
         confirm: Decides whether a safe plan is applied. Without it, the plan is applied.
         release: Decides whether to approve held changes that need no approver. Without it, they wait.
-        waiting: Is entered while the pass waits for earlier runs of its source, which this process may have to write.
+        waiting: Returns a context manager that is active while the pass waits for, or executes, the source's earlier
+            runs.
     """
 
     preview: Callable[[Review], None] | None = None
@@ -140,7 +146,7 @@ async def run_sync(
         context: The installation and the caller.
         source: The configuration or document.
         options: How to plan. Deletes are held without ``prune``, and ``continue_on_error`` also covers refused writes.
-        prompts: Whom to show the plans and ask.
+        prompts: Callbacks that show the plans and ask for confirmation.
         reason: Why the plans are applied.
         policy: How the writer delivers the plans, and handles unknown outcomes and crashes. ``allow_deletes`` follows
             from ``options``.
@@ -157,7 +163,7 @@ async def run_sync(
 
 
 async def preview_sync(context: Context, source: Source, options: PlanOptions, policy: Policy) -> Plan:
-    """Save the plan that :func:`run_sync` would start with, and commit nothing. It raises what ``create_plan`` does."""
+    """Save the first plan of :func:`run_sync`, without committing it. See ``create_plan`` for the errors."""
     from ledger.app.planning.plans import plan_source  # The planner is slow to import.
 
     resolved = await prepare_source(context, source)
@@ -173,7 +179,7 @@ class _Round:
         runs: The run of the safe plan, and then the approved run that was resumed. Either can be missing.
         held_run: The run that has the held changes. Only the last round can have one.
         is_cut_short: Whether a part of the plan was not committed, or the approved run not resumed, because a person
-            said no, the pass was interrupted, or its schedule stood in the way. This ends the pass.
+            declined, the pass was interrupted, or the schedule was paused or had a queued run. This ends the pass.
     """
 
     plan: Plan
@@ -186,13 +192,13 @@ class _Round:
         return any(run is not None and run.run_id == part.run_id for run in (*self.runs, self.held_run))
 
     def end_with_held_run(self) -> _Round:
-        """Return the round as one that another follows, in which the held run is just the last of its runs."""
+        """Return a copy in which the held run is moved to the end of ``runs``, so that another round can follow."""
         if self.held_run is None:
             return self
         return replace(self, runs=(*self.runs, self.held_run), held_run=None)
 
     def summarise_grace(self) -> GraceSummary:
-        """Return the objects in a grace period. Those that the safe plan has released have a date by now."""
+        """Return the objects in a grace period, with due dates for the objects that the safe plan has released."""
         grace = self.plan.omissions.grace
         period = self.plan.manifest.prune_after if grace.count and self.runs else None
         for run in self.runs:
@@ -202,7 +208,7 @@ class _Round:
 
     @property
     def held_run_id(self) -> str | None:
-        """The run that has the held changes, be it one that waits or the approved one that was resumed."""
+        """The run with the held changes: either a waiting run, or the approved run that was resumed."""
         if self.held_run is not None:
             return self.held_run.run_id
         return next((run.run_id for run in self.runs if run.run_id == self.plan.backlog.approved_run), None)
@@ -221,7 +227,7 @@ class _Round:
 
 @dataclass(frozen=True, slots=True)
 class _Report:
-    """What a pass says about itself, as it follows from its rounds.
+    """The result, exit code and status of a pass, derived from its rounds.
 
     Attributes:
         rounds: At least one, oldest first.
@@ -244,7 +250,7 @@ class _Report:
 
     @property
     def is_recorded(self) -> bool:
-        """Whether the pass becomes the status of the sync. Only one that was cut short before any run does not."""
+        """Whether the pass is recorded as the sync's status. It is, unless it was cut short before any run."""
         return bool(self.runs) or not self.last.is_cut_short
 
     @property
@@ -317,7 +323,7 @@ class _Report:
     def _choose_exit_code(self) -> ExitCode:
         code = self._choose_exit_code_of_round()
         if self.last.plan.skips_failed_write and code in (ExitCode.DONE, ExitCode.APPROVAL_MISSING):
-            return ExitCode.STOPPED_MAYBE_WRITTEN  # The other code for a failed write would promise too much.
+            return ExitCode.STOPPED_MAYBE_WRITTEN  # The other code would imply that the failed write had no effect.
         return code
 
     def _choose_exit_code_of_round(self) -> ExitCode:
@@ -386,15 +392,16 @@ class Pass:
         try:
             await self._backend.require_unfrozen(self._binding)
         except DestinationFrozenError:
-            if self.schedule is None:  # A schedule catches up by itself, but nobody may start this pass again.
+            # A scheduled sync catches up by itself, but a manual pass might never be repeated.
+            if self.schedule is None:
                 await record_outdated(self.context, self.source)
             raise
 
     async def _wait_for_earlier_runs(self) -> bool:
         """Wait for the queued runs of the source. Return whether another may be ahead of this pass in Kafka.
 
-        There is no telling whether that commit will arrive, so the pass must publish even an empty plan. That reaches
-        the inbox after the other one, and is stale if the other has written anything.
+        The earlier commit may or may not arrive, so this pass must publish its plan even if the plan is empty. The new
+        commit reaches the inbox second, and is refused as stale if the earlier run has written anything.
         """
         if not self._has_ledger:
             return False
@@ -415,7 +422,7 @@ class Pass:
         return _Round(plan, held_run=await self._backend.get_run(plan.repeated_request))
 
     async def _run_rounds(self, watch: Watch | None, *, must_commit: bool) -> list[_Round]:
-        """Take the six steps. ``watch`` is for the shortcut, which can only save the first plan."""
+        """Run the six steps of a pass. ``watch`` is for the shortcut, which can save only the first plan."""
         earlier: list[_Round] = []
         while True:
             plan = await self._plan(self._choose_retry_policy(earlier), watch=None if earlier else watch)
@@ -468,11 +475,11 @@ class Pass:
             await record_outdated(self.context, self.source)
             await remove_old_runs(self.context, self.source.name)
             raise DefaultBranchFrozenError(
-                "The plan has writes that reach every branch, and the default branch is frozen.",
+                "The plan has writes that affect every branch, and the default branch is frozen.",
                 checked=f"the branch-agnostic writes of plan {plan.run_id}",
                 expected="a default branch that is not frozen",
                 found="a freeze",
-                next_action="sync again when it is unfrozen",
+                next_action="sync again when the default branch is unfrozen",
             )
         self._preview(review)
         if not (await self._may_commit() and self._confirm(review)):
@@ -524,13 +531,13 @@ class Pass:
         return _has_failed_write(run) and self.options.continue_on_error
 
     def _should_plan_held_changes_again(self, current: _Round, earlier: Sequence[_Round]) -> bool:
-        """Return whether the held plan was refused, and a new one can get further, as after another source's run."""
+        """Return whether the held plan was refused and a new plan could succeed, as after another source's run."""
         if current.held_run is None or current.held_run.state is not RunState.REFUSED:
             return False
         return self._should_plan_again(current.end_with_held_run(), earlier)
 
     def _choose_retry_policy(self, earlier: Sequence[_Round]) -> RetryPolicy:
-        """Return which of the writes that have failed before the next plan skips."""
+        """Return the policy that decides which previously failed writes the next plan skips."""
         if not self.options.continue_on_error:
             return RetryPolicy()
         backs_off = self._is_unattended  # Somebody at a terminal has probably just corrected the cause.
@@ -547,7 +554,7 @@ class Pass:
         """Commit the held plan unless its changes already wait, and let the person at the terminal release them."""
         held_plan = current.plan.held_part
         has_failed = any(not run.state.is_complete for run in current.runs)
-        if current.is_cut_short or has_failed:  # The held changes may need the safe ones.
+        if current.is_cut_short or has_failed:  # The held changes may depend on the safe changes.
             return current
         if held_plan is None:
             return await self._add_standing_request(current)
@@ -567,7 +574,7 @@ class Pass:
         return replace(current, held_run=run)
 
     async def _add_standing_request(self, current: _Round) -> _Round:
-        """Make the source's oldest request the held run of a round that leaves no further one waiting."""
+        """Use the source's oldest request as the held run, for a round that leaves no newer request waiting."""
         if current.plan.waits_for is None:
             return current
         return replace(current, held_run=await self._follow_request(current.plan.waits_for))
@@ -582,7 +589,7 @@ class Pass:
         """Ask whether to apply a run that waits with the changes of a held plan. Return the run as it is afterwards."""
         if self.prompts.release is None or not await _can_release(run, held_plan):
             return run
-        if held_plan.duplicate_of is not None:  # The request of an earlier pass is shown again only with a question.
+        if held_plan.duplicate_of is not None:  # Show an earlier pass's request again only when asking about it.
             self._preview(review)
         if not self.prompts.release(review):
             return run
@@ -593,7 +600,7 @@ class Pass:
     # Step 6: a failed replacement
 
     async def _restore_links(self, current: _Round) -> list[_Round]:
-        """Return the last round and, if its failed run has left objects unlinked, one more that links them again."""
+        """Return the last round, followed by a repair round if a failed run has left objects unlinked."""
         ended = current.end_with_held_run()
         if not ended.runs or not current.plan.is_repeatable or not await self._may_have_unlinked(ended.runs[-1]):
             return [current]
@@ -605,9 +612,9 @@ class Pass:
         return [ended, repair]
 
     async def _may_have_unlinked(self, run: Run) -> bool:
-        """Return whether a run has failed before a delete that an update follows, as in a replacement.
+        """Return whether a failed run still had a delete and a later update to do, as when replacing an object.
 
-        The links may have been removed by an earlier run, so it does not matter what this one has written.
+        The links may have been removed by an earlier run, so it does not matter what this run has written.
         """
         if run.is_pending or run.proposal is not None or not _has_failed_write(run):
             return False
@@ -633,7 +640,7 @@ class Pass:
             if not self.options.only and any(part.has_changes for part in plan.parts):
                 await record_declined(self.context, self.source, plan)
             return
-        if not self.options.only:  # A partial pass cannot show that the whole sync has arrived.
+        if not self.options.only:  # A partial pass cannot show that the whole source is in sync.
             summary = report.summarise(self._id, duration=round(time.monotonic() - self._started_at, 3))
             await record_pass(self.context, self.source, plan, summary, is_idle=report.ends_idle)
         if not report.is_shortcut:  # It has added no run directory, and there can be many old ones.
@@ -653,7 +660,7 @@ class Pass:
             raise
 
     async def _report_other_requests(self, held_run: Run | None) -> None:
-        """Mention the source's other requests, such as its oldest one, or that of an earlier prune."""
+        """Mention the source's other waiting requests, such as its oldest request or an earlier request to prune."""
         status = await self._backend.read_source(self._binding, self.source.name)
         for run_id in status.waiting_runs:
             if held_run is None or run_id != held_run.run_id:
@@ -680,7 +687,7 @@ class Pass:
             return False
         if self.schedule is None:
             return True
-        # A revert pauses the sync before its first write. One that starts after this check makes the plan stale.
+        # A revert pauses the sync before writing. A revert that starts after this check makes the plan stale.
         status = await get_sync(self.context, self.schedule)
         return not (status.paused or status.applying)
 

@@ -1,12 +1,14 @@
-"""Waiting for a source's queued and running runs, which every pass does first (ADR 0033).
+"""Wait for a source's earlier runs to finish before a sync creates a new plan (ADR 0033).
 
-Suppose that a job commits a wrong MTU of 150, and is cancelled while its run is queued. The team restores 1500 in its
-source and syncs again. Infrahub still has 1500, so a plan made now would be empty, and the queued run would write 150
-afterwards. A plan that is made after that run corrects it.
+Suppose that a CI job commits a plan with a wrong MTU of 150. The job is cancelled, but its run stays in the queue. The
+team corrects the MTU to 1500 in the source and syncs again. Infrahub still has 1500, so a plan created now would be
+empty, and the queued run would then write 150. By waiting for the queued run first, the sync sees the wrong value and
+corrects it.
 
-A run that waits for a decision or a merge, or is deferred, is not in the queue.
+The sync waits only for runs that are queued or in progress. It does not wait for runs that need an approval or a merge,
+or that are blocked by an earlier Proposed Change.
 
-The pass does not stop or withdraw queued runs, because somebody else may have committed or approved them.
+The sync never stops or cancels queued runs, because somebody else may have committed or approved them.
 """
 
 from __future__ import annotations
@@ -88,7 +90,7 @@ async def _watch(wait: WaitOptions, give_up: asyncio.Event) -> None:
 
 
 async def _require_worker_or_files(context: Context, binding: DestinationBinding, run_id: str) -> None:
-    """Raise if this process would write a run whose files it lacks, such as that of a hand-made Kafka commit."""
+    """Raise if this process would write a run whose files it lacks, for example after a hand-made Kafka commit."""
     from consumers.writer.writer import require_files  # An idle pass need not import the writer.
 
     if context.settings.server is not None:

@@ -1,8 +1,13 @@
-"""Removing the run directories and proposal branches that are no longer needed.
+"""Remove run directories and Proposed Change branches that are no longer needed.
 
-A schedule can make a plan every minute, and each has a snapshot of the source. So a source keeps the directories of
-the runs that can still be applied, of its latest few finished runs, and of the newest pass that committed nothing. The
-ledger has its own copy of every committed plan. Nothing that is finished stays longer than ``retention_days``.
+A scheduled sync can create a plan every minute, and each plan's directory contains a snapshot of the source. To limit
+disk usage, only these directories are kept for each source:
+
+* The directory of a plan is kept while the plan can still be applied.
+* The directories of the last few finished runs are kept for up to ``retention_days``.
+* If syncs have left unused plans behind, only the newest of those directories is kept.
+
+The ledger keeps its own copy of every committed plan.
 """
 
 from __future__ import annotations
@@ -73,7 +78,7 @@ async def remove_expired_runs(context: Context) -> None:
 
 
 async def remove_old_branches(context: Context, destination: DestinationSettings) -> None:
-    """Remove the expired branches of proposals. A writer does so after each run, but an idle pass makes none."""
+    """Remove the expired branches of proposals. A writer does this after each run, but an idle pass has no run."""
     if context.settings.server is not None:
         return
     with suppress(StoreError):  # Another writer may be at work.
@@ -81,7 +86,7 @@ async def remove_old_branches(context: Context, destination: DestinationSettings
         row = await ledger.bindings.get(destination.binding)
         if row is None or not await list_expired_proposals(ledger, row.id, context.settings.retention_days):
             return
-        # Each attempt appends ``writer.opened``, so one that has removed nothing is not repeated for a day.
+        # Each attempt appends ``writer.opened``, so an attempt that removed nothing is not repeated for a day.
         *_, last = [event async for event in ledger.events.iter_all(row.id, after=row.head_position - 1)]
         if last.kind == EventKind.WRITER_OPENED and datetime.now(UTC) - last.recorded_at < timedelta(days=1):
             return
@@ -116,7 +121,8 @@ def _remove_runs(ages: Mapping[Path, float], is_final: Mapping[str, bool], reten
         elif ages[path] > 1 and not (path / MANIFEST_FILE).exists():  # Its planner was killed.
             abandoned.append(path)
     expired = _select_expired(finished, ages, retention_days)
-    for path in [*expired, *disposable[1:], *abandoned]:  # The newest one stays, for `show` and for the shortcut.
+    # Keep the newest disposable directory, for `show` and for the shortcut.
+    for path in [*expired, *disposable[1:], *abandoned]:
         with suppress(FileNotFoundError):
             shutil.rmtree(path)
 

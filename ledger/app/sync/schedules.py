@@ -1,7 +1,10 @@
-"""Controlling the schedules of syncs, and recording their status. :mod:`ledger.app.worker.scheduler` runs the passes.
+"""Trigger, pause and unpause scheduled syncs, and record the status of each sync.
 
-The status is kept outside the log, so that an idle pass appends no event. The functions that take the name of a sync
-raise ``NotFoundError`` if it is unknown. Those that control it raise ``ConflictError`` if it has no schedule.
+The syncs themselves are run by :mod:`ledger.app.worker.scheduler`. The status is stored outside the event log, so that
+a sync with no changes appends no event.
+
+Functions that take the name of a sync raise ``NotFoundError`` if the name is unknown. Triggering, pausing or unpausing
+a sync that has no schedule raises ``ConflictError``.
 """
 
 from __future__ import annotations
@@ -30,13 +33,13 @@ from producers.planner.result import Plan
 
 
 async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> SyncStatus:
-    """Ask for a pass of a sync that is not paused. Any number of triggers during a pass cause one more.
+    """Request a pass of a sync that is not paused. Several triggers during a pass cause only one more pass.
 
     With ``retry``, the writes that are backing off are tried without further delay.
     """
     status = await _control(context, name, "retry" if retry else "trigger")
     if status.freeze:
-        context.reporter.warning(f"{status.freeze.describe()} The pass starts when it is unfrozen.")
+        context.reporter.warning(f"{status.freeze.describe()} The pass starts when the freeze ends.")
     if not status.served:
         context.reporter.warning(describe_unserved(name, is_remote=context.is_on_behalf))
     return status
@@ -130,7 +133,7 @@ async def _find_paused_predecessor(context: Context, source: ResolvedSource) -> 
 
 
 async def record_outdated(context: Context, source: ResolvedSource) -> None:
-    """Record that the source may have changed since its last full pass, so that only another proves it in sync."""
+    """Record that the source may have changed since its last full pass. Only a new full pass clears this mark."""
     await _record(context, source, PassRecord(is_waiting=True))
 
 
@@ -148,7 +151,7 @@ async def record_commit(context: Context, source: ResolvedSource, plan: Plan, pa
 
 
 async def record_declined(context: Context, source: ResolvedSource, plan: Plan) -> None:
-    """Record that a sync is no longer in sync, because its plan was declined. Any other state says more, and stays."""
+    """Record that a sync is no longer in sync, because its plan was declined. Any other state is left unchanged."""
     summary = PassSummary(**dict(plan.omissions), plan=plan.run, needs_next_pass=True)
     await _record(context, source, PassRecord(warnings=plan.warnings, summary=summary, only_if_in_sync=True))
 
@@ -162,7 +165,7 @@ async def record_pass(
 
 
 def _add_denial(record: PassRecord, plan: Plan) -> PassRecord:
-    """Make a pass a failure if it leaves out a denied write. Unlike a bad value, that stops all writes of its kind."""
+    """Mark a pass as failed if it skips a denied write, because a missing permission blocks all similar writes."""
     for problem in plan.findings:
         if problem.code == WriteDeniedError.code:
             error = f"{problem.message} Give the token that permission."

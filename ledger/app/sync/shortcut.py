@@ -1,12 +1,16 @@
-"""The shortcut of a pass: if nothing that the last plan depended on has changed, its report is repeated (ADR 0034).
+"""Skip planning, and repeat the previous report, when a sync's inputs have not changed (ADR 0034).
 
-A pass that leaves nothing to commit saves the *revisions* of its inputs, each of which it has read before the input
-itself. The next pass reads them again, at a cost that does not depend on the number of objects. A wrong shortcut would
-stop a sync silently, so whatever cannot be compared counts as changed, and all planning removes what was saved.
+Each input has a *revision*: a small value, such as a hash, that changes when the input changes. A sync reads each
+revision before reading the input itself. If the sync ends with nothing left to commit, it saves the revisions. The next
+sync compares the saved revisions with the current ones. The cost of this comparison does not depend on the number of
+objects.
 
-If existing objects were edited, a revision cannot tell whether that matters. The pass then fetches those objects and
-their claims, and :mod:`ledger.app.sync.harmless_edits` decides. This is also how it checks the updates of the last
-pass.
+Skipping a plan by mistake would silently leave changes unsynced. An input that cannot be compared therefore counts as
+changed. For the same reason, creating a plan always discards the saved revisions.
+
+A revision can show that existing objects were edited, but not whether the edits affect this sync. In that case, the
+sync fetches the edited objects and their ownership records. :mod:`ledger.app.sync.harmless_edits` then decides whether
+a new plan is needed. The same check confirms that Infrahub has the updates from the previous sync.
 """
 
 from __future__ import annotations
@@ -75,7 +79,7 @@ class _Revisions(BaseModel):
         heads: The position and hash of the last event of the destination and of its default branch, by branch.
         approve_deletes: Whether a schedule makes the source's deletes wait. No event records that.
         has_pruning_schedule: Whether a schedule of the source prunes. No event records that either.
-        rival_lifts: The runs of other sources whose rejection was lifted. A pass ends that, even without an event.
+        rival_lifts: Other sources' runs whose rejection was lifted. A pass can clear these without appending an event.
     """
 
     read_at: AwareDatetime
@@ -93,7 +97,7 @@ class _SavedPass(BaseModel):
 
     Attributes:
         skipped_retries: The positions of the failed or unstable writes that were not due for a retry.
-        rival_settings: The ``on_drift`` and ``prune_after`` of other sources, which bind this one too.
+        rival_settings: The ``on_drift`` and ``prune_after`` of other sources, which also affect this source.
         unchecked_run: The run of the plan, until a pass has found its updates in Infrahub.
         plan: The report to repeat.
     """
@@ -170,7 +174,7 @@ class Shortcut:
     """Decides whether one pass has to plan.
 
     Attributes:
-        may_release: Whether a person can release held changes. They must then be shown a new plan of them.
+        may_release: Whether a person can approve held changes during the pass, which requires showing a new plan.
     """
 
     context: Context
@@ -183,8 +187,8 @@ class Shortcut:
     async def check(self) -> Plan | PendingShortcut | None:
         """Return the last plan if a new one would be the same.
 
-        Otherwise report why not, and return what the pass may save after planning. That is None if its inputs have no
-        revisions.
+        Otherwise, report why planning is needed, and return the revisions that the pass may save afterwards. Return
+        None if the inputs have no revisions.
 
         Raises:
             ApplyLedgerError: The destination or the ledger cannot be read.
@@ -247,7 +251,7 @@ class Shortcut:
 
     def _hash_configuration(self) -> str:
         source = self.source
-        # A pass that was asked for a full read makes the same plan as the next one, which is not.
+        # A full read produces the same plan as an incremental read, so this option is not part of the hash.
         options = asdict(replace(self.options, full_extract=False))
         declared_policy = self.context.settings.get_declared_policy(source.destination.binding)
         parts = [version("apply-ledger"), options, self.policy, source.destination, declared_policy]
@@ -262,7 +266,7 @@ class Shortcut:
     async def _find_change(
         self, saved: _SavedPass, revisions: _Revisions, reader: InfrahubReader, watch: Watch
     ) -> str | None:
-        """Return why the last plan may be out of date, or None. This reads no objects, which cost most."""
+        """Return why the last plan may be out of date, or None. This avoids the expensive step of reading objects."""
         if self.options.full_extract or not saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at:
             return "a full read is due"
         if revisions.configuration != saved.revisions.configuration:
@@ -309,7 +313,7 @@ class Shortcut:
     def _advance(
         self, saved: _SavedPass, revisions: _Revisions, destination: Revision, update: CacheUpdate | None
     ) -> None:
-        """Spare the next pass the same events and edits, unless somebody has begun to plan in the meantime."""
+        """Save the new revisions so that the next pass does not recheck these edits, unless planning has started."""
         path, binding = self._directory / SHORTCUT_FILE, self.source.destination.binding
         with suppress(SyncBusyError), lock_sync_directory(self._directory):
             latest = _SavedPass.load(path)
@@ -351,7 +355,7 @@ class Shortcut:
         return await self._read_rival_settings(revisions) != saved.rival_settings
 
     async def _are_events_harmless(self, saved: _SavedPass, branch: str, rules: EditRules) -> bool:
-        """Return whether all relevant events of a branch since the last pass are those of plain, harmless runs."""
+        """Return whether all relevant events of a branch since the last pass come from plain, harmless runs."""
         ledger = await self.context.get_ledger()
         binding = self.source.destination.binding
         position, event_hash = saved.revisions.heads[branch]
@@ -472,7 +476,7 @@ def _hash_lock(config_file: Path) -> str | None:
 def _hash(parts: list[Any], *, salt: str) -> str:
     """Return a hash of some values. They can include credentials, so it is salted and slow to compute (G12).
 
-    Another process must arrive at the same hash, so neither the order of a mapping nor that of a set counts.
+    Every process must compute the same hash, so the order of mappings and sets is ignored.
     """
     plain = json.loads(json.dumps(parts, default=_encode))  # Now all keys are text, and can be sorted.
     text = json.dumps(plain, sort_keys=True)

@@ -1,4 +1,4 @@
-"""Reading the status of syncs, which :mod:`ledger.app.sync.schedules` records."""
+"""Read the status of syncs. The status is recorded by :mod:`ledger.app.sync.schedules`."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def list_syncs(context: Context) -> Sequence[SyncStatus]:
 def describe_missing_name(entry: SyncSettings) -> str:
     """Return why an entry without a name is not scheduled, and what to do about it."""
     return (
-        f"It is not scheduled, because its name cannot be read from {entry.config_file}. "
+        f"This sync is not scheduled, because its name cannot be read from {entry.config_file}. "
         "Correct what `apply-ledger doctor` reports on the worker's host, and restart any worker."
     )
 
@@ -49,7 +49,10 @@ async def get_sync(context: Context, name: str) -> SyncStatus:
 
 
 def describe_unserved(name: str, *, is_remote: bool) -> str:
-    """Return the note about a schedule without a worker. A remote user can neither start one nor forget a sync."""
+    """Return the note about a schedule without a worker. A remote user cannot start a worker or forget a sync."""
     if is_remote:
         return "No worker runs this schedule. Ask the ledger's administrator to start one, or to retire the sync."
-    return f"No worker runs this schedule. Start `apply-ledger work`, or retire it: `apply-ledger syncs forget {name}`."
+    return (
+        "No worker runs this schedule. Start `apply-ledger work`, "
+        f"or retire the sync with `apply-ledger syncs forget {name}`."
+    )

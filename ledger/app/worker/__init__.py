@@ -1,1 +1,4 @@
-"""The worker process, ``apply-ledger work``. Start with ``service``, which assembles its components."""
+"""The worker process, which is started by ``apply-ledger work``.
+
+Read the ``service`` module first. It assembles the worker's components.
+"""

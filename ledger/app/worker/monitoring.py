@@ -1,10 +1,11 @@
-"""The health of a worker: supervising its components, and serving ``/metrics``, ``/healthz`` and ``/readyz``.
+"""Supervise a worker's components, and serve ``/metrics``, ``/healthz`` and ``/readyz``.
 
-A component is restarted if a service that it needs is unavailable. Any other error ends the whole process, because a
-process that kept running without a component would hide the problem.
+A component is a long-running task, such as the Kafka consumer. If a component fails because an external service is
+unavailable, the component is restarted. Any other error ends the whole process, because running without the component
+would hide the problem.
 
-All metrics but ``component_up`` are read from the ledger when Prometheus asks for them. So every worker reports the
-same values, and the writers know nothing about metrics.
+All metrics except ``component_up`` are read from the ledger on each Prometheus scrape. As a result, every worker
+reports the same values, and the code that applies plans does not need to track metrics.
 """
 
 from __future__ import annotations
@@ -79,7 +80,7 @@ class Component:
 
 
 async def run_components(components: Sequence[Component], stop: asyncio.Event) -> None:
-    """Run all components until ``stop`` is set or one fails, let the others finish their work, and raise its error."""
+    """Run all components until ``stop`` is set or one fails. After a failure, let the others finish, then raise."""
     tasks = [asyncio.create_task(component.supervise(stop), name=component.name) for component in components]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
@@ -117,18 +118,28 @@ METRICS = {
     "oldest_open_command_age_seconds": MetricType("gauge", _BINDING, "Age of the oldest open command, or 0."),
     "checkpoint_position": MetricType("gauge", _BINDING, "Position of the event of the newest checkpoint, or 0."),
     "checkpoint_age_seconds": MetricType("gauge", _BINDING, "Age of the newest checkpoint. Absent if there is none."),
-    "relay_position": MetricType("gauge", _BINDING, "Last event that all topics include. Absent without a relay."),
+    "relay_position": MetricType(
+        "gauge", _BINDING, "Position of the last event published to all Kafka topics. Absent without a relay."
+    ),
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
     "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
-    "sync_unconfirmed_values": MetricType("gauge", (*_BINDING, "sync"), "Values of a sync that no source states now."),
+    "sync_unconfirmed_values": MetricType(
+        "gauge", (*_BINDING, "sync"), "Previously synced values that no source supplies any more."
+    ),
     "sync_unmapped_columns": MetricType(
-        "gauge", (*_BINDING, "sync"), "Columns and tables whose values wait for `init --update`."
+        "gauge",
+        (*_BINDING, "sync"),
+        "Columns and tables with values that are not synced until you run `init --update`.",
     ),
     "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
     "sync_kept_edits": MetricType("gauge", (*_BINDING, "sync"), "Fields in which a sync keeps a manual edit."),
-    "sync_kept_objects": MetricType("gauge", (*_BINDING, "sync"), "Dropped objects that a person has chosen to keep."),
+    "sync_kept_objects": MetricType(
+        "gauge", (*_BINDING, "sync"), "Objects that have left the source, but that a person has chosen to keep."
+    ),
     "sync_adopted_objects": MetricType(
-        "gauge", (*_BINDING, "sync"), "Adopted objects that have left the source, and that a pruning sync leaves alone."
+        "gauge",
+        (*_BINDING, "sync"),
+        "Objects that have left the source, but are not pruned because they existed before they were synced.",
     ),
     "sync_last_success_timestamp_seconds": MetricType(
         "gauge",
@@ -139,13 +150,17 @@ METRICS = {
     "sync_last_changes": MetricType(
         "gauge",
         (*_BINDING, "sync", "result"),
-        "Objects that this pass has `created`, `updated` and `deleted`, and its `failed` and `unknown` operations.",
+        "Results of the last pass: objects `created`, `updated` or `deleted`, and `failed` or `unknown` operations.",
     ),
     "operations": MetricType(
-        "gauge", (*_BINDING, "outcome"), "All operations, by checked outcome. `unknown` means in doubt."
+        "gauge",
+        (*_BINDING, "outcome"),
+        "All operations, by latest known outcome. `unknown` means that the write may or may not have succeeded.",
     ),
     "runs": MetricType("gauge", (*_BINDING, "status"), "All runs, by their present status."),
-    "writes_in_doubt": MetricType("gauge", _BINDING, "Operations in doubt whose run is neither resumed nor replaced."),
+    "writes_in_doubt": MetricType(
+        "gauge", _BINDING, "Operations with an unknown outcome, in runs that were not resumed or replaced."
+    ),
     "refused_messages_total": MetricType("counter", (), "Messages on the commit topic that were refused."),
 }
 
@@ -170,7 +185,7 @@ class _Scrape(Collector):
 
 
 class Monitor:
-    """Reports the health of a worker's components and the state of the ledger. ``topics`` are the relayed ones."""
+    """Reports the health of a worker's components and the ledger's state. ``topics`` are the relay's Kafka topics."""
 
     def __init__(
         self,
@@ -242,7 +257,7 @@ def _add_bindings(scrape: _Scrape, states: Sequence[BindingState]) -> None:
         scrape.add("relay_position", state.relay_position, *labels)
 
 
-# Each function below reads everything before it adds a sample, because a part of a metric would look like the whole.
+# Each function below reads everything before it adds a sample, because a partial metric would look complete.
 
 
 async def _add_runs(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingState]) -> None:

@@ -1,14 +1,16 @@
-"""The process of one pass.
+"""Run a *pass*, one execution of a scheduled sync, in a separate process.
 
-Most of an idle pass would be imports, so passes are forked from a server that has made them once (ADR 0033)::
+A pass with no changes would spend most of its time importing modules. Passes are therefore forked from a server process
+that has already imported those modules (ADR 0033). This is the process tree::
 
     worker              has threads, sockets and leases, so it is never forked
-      fork server       a new interpreter that imports PRELOADED_MODULES, and ends with the worker
-        pass            leads a session of its own, and loads the plug-ins
-          adapter       is killed with its pass
+      fork server       is a new interpreter that imports PRELOADED_MODULES, and exits with the worker
+        pass            starts its own process session, and loads the plug-ins
+          adapter       is killed together with the pass
 
-The worker sends a pass a deadline on the monotonic clock, and a later one after each renewal of the lease. The pass
-ends at the last deadline or when the pipe closes, so it outlives neither its lease nor its worker.
+While a pass runs, the worker holds a lease (an expiring lock) on the sync. The worker sends the pass a deadline through
+a pipe, and extends the deadline whenever the lease is renewed. Deadlines use the monotonic clock. The pass exits if the
+deadline expires or the pipe closes, so it cannot outlive the lease or the worker.
 """
 
 from __future__ import annotations
@@ -48,7 +50,7 @@ PRELOADED_MODULES = (
     "networkx",
     "typer",
 )
-"""What most passes import. None of it may start a thread or load a plug-in."""
+"""The modules that most passes import. Importing them must not start a thread or load a plug-in."""
 
 _STARTUP_VARIABLES = {
     "PYTHONSAFEPATH": "1",  # Files in the working directory must not replace modules.

@@ -1,9 +1,11 @@
-"""The scheduler, which runs the passes of the ``[[sync]]`` entries.
+"""The scheduler, which runs the syncs that have a ``[[sync]]`` entry in the settings.
 
-A worker leases a due sync in the database and runs its pass in a child process, so that a slow source delays nothing
-else (ADR 0033). That process only plans, commits and waits. The destination's writer applies the plans.
+When a sync is due, a worker takes a lease (an expiring lock) on the sync in the database. The worker runs the sync in a
+child process, so that a slow source does not delay other work (ADR 0033). The child process only creates plans, commits
+them and waits for the results. The destination's writer applies the plans.
 
-A trigger wakes the scheduler through a PostgreSQL notification. Notifications can be lost, so the scheduler also polls.
+When a user or a webhook triggers a sync, a PostgreSQL notification wakes the scheduler. Notifications can be lost, so
+the scheduler also polls the database.
 """
 
 from __future__ import annotations
@@ -56,7 +58,7 @@ class PassEnd(IntEnum):
     Attributes:
         FINISHED: Its result is recorded. The next pass starts on schedule.
         FAILED: Its error is recorded. The fault may be this host's, so one other worker may repeat it.
-        REPEAT: It met a busy source, a pause or a freeze, lost its lease or was shut down. The sync is still due.
+        REPEAT: The source was busy, paused or frozen, or the pass lost its lease or was shut down. It is still due.
     """
 
     FINISHED = os.EX_OK
@@ -78,7 +80,7 @@ class Scheduler:
         for entry in self._context.settings.sync:
             if entry.name:
                 tasks[f"sync {entry.name}"] = partial(self._serve, entry)
-            else:  # Under a made-up name, it would escape its pause and miss its webhooks.
+            else:  # Under a generated name, the sync would ignore its pause and miss its webhooks.
                 self._context.reporter.warning(f"{entry.label}: {describe_missing_name(entry)}")
         if tasks:
             tasks["triggers"] = self._listener.run_until
@@ -104,7 +106,7 @@ class Scheduler:
                 end = await self._supervise_pass(entry, holder, claimed_at, stop)
                 await self._log_failure(entry)
                 _log.info("pass ended", sync=entry.name, seconds=round(time.monotonic() - claimed_at, 1))
-                if end is PassEnd.FAILED and not is_repeat:  # A fault of all workers must not go round for ever.
+                if end is PassEnd.FAILED and not is_repeat:  # Hand over only once, in case every worker has the fault.
                     await self._offer_pass(entry, holder, stop)
                 else:
                     await ledger.schedules.release_pass(entry.name, holder, repeat=end is PassEnd.REPEAT)
@@ -132,7 +134,7 @@ class Scheduler:
                 code = await self._run_process(entry, holder, claimed_at, stop)
         except TimeoutError:
             status = await get_sync(self._context, entry.name)
-            if status.applying:  # A long run is no failure. The pass is repeated when it has ended.
+            if status.applying:  # A long run is not a failure. The pass is repeated after the run.
                 return PassEnd.REPEAT
             error = UnavailableError(
                 f"The pass did not end within {entry.timeout:g} s.",

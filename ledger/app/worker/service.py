@@ -1,4 +1,4 @@
-"""The worker process: its components, and how they are put together."""
+"""Assemble and run the components of a worker process, such as the scheduler, the writers and the Kafka consumer."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ async def run_service(context: Context, options: ServiceOptions, stop: asyncio.E
 
 
 async def _update_projections(context: Context, stop: asyncio.Event) -> None:
-    """Fold the events of every process, for the planners and readers whose logins cannot."""
+    """Keep the projections up to date, on behalf of planners and readers whose logins cannot write them."""
     last_problem = ""
     while not stop.is_set():
         try:

@@ -1,17 +1,24 @@
-"""Notifications about the plans, runs, conflicts and syncs that need attention.
+"""Send notifications about the plans, runs, conflicts and syncs that need attention.
 
-Suppose that NetBox goes down at 09:00, and the chat that receives the notifications is down too:
+Each receiver, such as a chat channel, has an *outbox* in the database. The outbox stores the unsent messages, and
+remembers which incidents were already reported. Suppose that both NetBox and the chat service go down at 09:00:
 
-    09:00  A pass fails. The sync's record in the chat's outbox has no outage, so "Sync failing" joins the unsent
-           messages, and the record notes the outage's start and error code. One write saves both.
-    09:05  The next pass fails with another text, but the start and the code are the same. Nothing is added.
-    09:07  The worker is restarted. The outbox is in the database, so nothing is lost or added.
-    09:10  A pass succeeds. The record shows that a failure was reported, so "Sync recovered" is added.
-    09:12  The chat is back. It gets both messages in order, and each leaves the outbox once it is accepted.
+    09:00  The sync fails. The outage is new, so the message "Sync failing" is queued. The same database write
+           saves the outage's start time and error code.
+    09:05  The sync fails again with a different error message. The start time and error code have not changed,
+           so no message is queued.
+    09:07  The worker restarts. The outbox is in the database, so no message is lost or duplicated.
+    09:10  The sync succeeds. The outbox shows that a failure was reported, so "Sync recovered" is queued.
+    09:12  The chat service is back, and receives both messages in order. Each message is removed from the outbox
+           once the service accepts it.
 
-All subjects work like this: the ledger says what is the case, the outbox has the *keys* of what was reported, and the
-difference is news. A key consists of ids, codes and times, so a message can be reworded without being sent again.
+All notifications work this way. The worker compares the ledger with the outbox, and queues a message for each new
+incident. Incidents are identified by IDs, codes and times, so changing the wording of a message does not cause it to be
+sent again.
 
-``outbox`` is the stored record, ``collector`` finds the news, ``messages`` words it, and ``notifier`` sends it.
-``upgrade`` reads the outboxes of earlier versions.
+* ``outbox`` defines the stored data.
+* ``collector`` finds new incidents.
+* ``messages`` builds the text of each message.
+* ``notifier`` sends the messages.
+* ``upgrade`` converts outboxes that were saved by earlier versions.
 """

@@ -1,7 +1,7 @@
-"""Comparing the ledger with what a receiver has been told, and adding the news to its outbox.
+"""Find the incidents that have not yet been reported to a receiver, and queue notifications about them.
 
-Failed runs, requests for approval and conflicts follow from a destination's new events. Everything else follows from
-the present status of each sync.
+Failed runs, approval requests and conflicts are detected from new events in a destination's log. All other incidents
+are detected from the current status of each sync.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ _WORKING_STATES = (*_SETTLED_STATES, "waiting", "proposed")
 
 
 def _classify_state(state: RunState | None) -> Literal["failure", "success"] | None:
-    """Return whether a run that reaches a state is reported, or can end the failures of its source, or neither."""
+    """Classify a run's state as a failure to report, a success that can end earlier failures, or neither."""
     match state:
         case RunState.FAILED | RunState.INTERRUPTED | RunState.REFUSED:
             return "failure"
@@ -55,11 +55,11 @@ def _classify_state(state: RunState | None) -> Literal["failure", "success"] | N
 
 _RUN_KINDS = {kind for kind, definition in EVENT_KINDS.items() if _classify_state(definition.state)}
 _KINDS = _RUN_KINDS | OWNERSHIP_KINDS | {EventKind.POLICY_CHANGED}
-"""The events that can bring or end a failure, a request for approval or a conflict."""
+"""The events that can start or end a failure, a request for approval or a conflict."""
 
 
 async def collect_notifications(ledger: Ledger, outbox: Outbox, subjects: Collection[Subject]) -> None:
-    """Add to an outbox what is new about these subjects, and each recovery. The caller saves the outbox."""
+    """Queue new notifications about these subjects, and about any recovery. The caller saves the outbox."""
     await _drop_obsolete_requests(ledger, outbox)
     rows = await ledger.bindings.list_without_proposals()
     syncs = await _read_syncs(ledger)  # This comes second, so that it reflects the events up to each row's head.
@@ -92,7 +92,7 @@ async def _read_syncs(ledger: Ledger) -> dict[SyncTarget, SyncStatus]:
 
 @dataclass(frozen=True, slots=True)
 class _Collector:
-    """One look at the ledger. Each check updates a record of the outbox, and reports what that record has lacked."""
+    """One scan of the ledger. Each check updates a record in the outbox, and reports anything new to that record."""
 
     ledger: Ledger
     outbox: Outbox
@@ -144,12 +144,12 @@ class _Collector:
         if failure in record.run_failures:
             return
         record.run_failures.add(failure)
-        # The time of a success is that of its commit, and this very run can succeed when it is resumed.
+        # A success is dated by its commit, and this same run can succeed when it is resumed.
         record.recovers_after = run.committed_at - timedelta.resolution
         self._report(messages.describe_failed_run(row, commit.source, run, state, failure))
 
     def _has_succeeded(self, target: SyncTarget, record: SyncRecord) -> bool:
-        """Return whether a sync has succeeded since its reported failure. A run that skips a failed write does not."""
+        """Return whether a sync has succeeded since its reported failure. Skipping a failed write is not a success."""
         sync = self.syncs.get(target)
         if sync is None or record.recovers_after is None:
             return True
@@ -182,10 +182,10 @@ class _Collector:
         self._check_recovery(sync, record)
 
     def _check_outage(self, sync: SyncStatus, record: SyncRecord) -> None:
-        """Report each cause of an outage once, even if the causes take turns."""
+        """Report each cause of an outage once, even if the causes alternate."""
         if sync.state != "failing":
             return
-        # The base class names no cause. It is also the code of every error that was stored before codes were.
+        # The base class names no cause. Its code is also used for errors that were stored without a code.
         cause = None if sync.error_code == ApplyLedgerError.code else sync.error_code
         known_causes: set[str] = set()
         is_new = True

@@ -1,6 +1,7 @@
-"""The wording of notifications.
+"""Build the text of notifications.
 
-A message may name objects, columns and error codes. It quotes no value and no error message, which could hold a secret.
+A notification may name objects, columns and error codes. It never quotes field values or error messages, because they
+could contain secrets.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ _MAX_LISTED_COLUMNS = 10
 _MAX_NAME_LENGTH = 80
 
 _MARKUP = re.compile(r"[@<&#~\]:](?=\S)|/(?=/)|(?<=[^\W\d])\.(?=\S)|\.(?=[^\W\d])")
-"""The characters without which no chat finds a link or a mention. A dot between digits makes neither."""
+"""The characters that chat services use to detect links and mentions. A dot between digits is harmless."""
 
 _PLAIN_PATH = re.compile(r"/?([\w .-]+/)*[\w .-]+")
 _ZERO_WIDTH_SPACE = "\u200b"
@@ -106,8 +107,8 @@ def describe_problems(sync: SyncStatus, new: Sequence[Problem]) -> Notification:
 
 
 def describe_unmapped(sync: SyncStatus, new: Sequence[UnmappedColumn], config_file: str) -> Notification:
-    """Return one message for all columns whose values have begun to get lost, with the command that maps them."""
-    lines = ["finds values that do not arrive:"]
+    """Return one message for all columns with newly unmapped values, with the command that maps them."""
+    lines = ["has values that do not reach Infrahub:"]
     lines += [_describe_column(column) for column in new[:_MAX_LISTED_COLUMNS]]
     if len(new) > _MAX_LISTED_COLUMNS:
         lines.append(f"and {len(new) - _MAX_LISTED_COLUMNS:,} more")
@@ -163,6 +164,7 @@ def _quote_name(name: str) -> str:
 def _escape_markup(text: str) -> str:
     """Return a text that names objects, in a form that looks the same but has no link or mention.
 
-    Escapes differ from chat to chat, and do not keep one from linking ``example.com``. Invisible spaces work in all.
+    Escape syntax differs between chat services, and does not stop them from linking ``example.com``. Invisible spaces
+    work in every service.
     """
     return _MARKUP.sub(rf"{_ZERO_WIDTH_SPACE}\g<0>{_ZERO_WIDTH_SPACE}", text)

@@ -1,4 +1,4 @@
-"""Keeping the outbox of one receiver up to date, and sending its messages through Apprise."""
+"""Queue the notifications for one receiver, such as a chat channel, and send them with the Apprise library."""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""What the ledger stores for each receiver: its unsent messages, and the keys of what it has been told."""
+"""The *outbox*, which stores the notification state of one receiver, such as a chat channel.
+
+The outbox contains the unsent messages. It also records the incidents that were already reported, so that they are not
+reported again.
+"""
 
 from __future__ import annotations
 
@@ -30,9 +34,9 @@ class Notification(BaseModel):
 
     Attributes:
         about: The name of a sync, source or destination.
-        path: Its page in the dashboard.
-        is_recovery: Whether it ends a failure. Its subject is then ``sync_failing``.
-        request: The run that it asks to approve. The message is obsolete once that run no longer waits.
+        path: The related page in the dashboard.
+        is_recovery: Whether the message ends a failure. Its subject is then ``sync_failing``.
+        request: The run that needs approval. The message is obsolete once that run no longer waits.
     """
 
     subject: Subject
@@ -59,7 +63,7 @@ class Notification(BaseModel):
 class RunFailure(BaseModel, frozen=True):
     """The key of a failed run: the sorted error codes of a refusal, or else the operation at which it has ended.
 
-    An operation has the same id in every plan. Its outcome is no part of the key, because a later check can change it.
+    An operation has the same id in every plan. Its outcome is not in the key, because a later check can change it.
     """
 
     codes: tuple[str, ...] = ()
@@ -90,13 +94,13 @@ class SyncRecord(BaseModel):
     """What a receiver has been told about one source at one destination.
 
     Attributes:
-        outage: The latest one. It stays after the sync has recovered.
-        run_failures: Those since the last success.
-        recovers_after: A success after this time is reported as a recovery. None if no reported failure lasts.
+        outage: The latest outage, which is kept after the sync has recovered.
+        run_failures: The run failures since the last success.
+        recovers_after: A success after this time is reported as a recovery. None if no reported failure is open.
         problems: The keys of the open problems.
         rejected_runs: The rejected runs whose changes the source still asks for.
         proposed_run: The run of the latest proposal.
-        unmapped: The columns whose values do not arrive. None if those that the next pass finds are already known.
+        unmapped: The columns whose values are not synced. If None, the next pass's columns count as already reported.
     """
 
     outage: Outage | None = None
@@ -112,7 +116,7 @@ class DestinationRecord(BaseModel):
     """What a receiver has been told about one destination.
 
     Attributes:
-        position: That of the last event that was considered.
+        position: The position of the last event that was considered.
         conflicts: The keys of the open conflicts, from :func:`hash_conflict`.
     """
 
@@ -126,7 +130,7 @@ class Outbox(BaseModel):
     Attributes:
         since: When the receiver was added. Runs that failed earlier are not reported.
         pending: The unsent messages, oldest first.
-        destinations: By the id of the binding.
+        destinations: The record of each destination, by binding id.
     """
 
     format: Literal[2] = 2

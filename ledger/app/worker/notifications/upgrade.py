@@ -1,6 +1,7 @@
-"""Converting an outbox of version 0.8.0 or earlier, whose keys were parts of its messages.
+"""Convert the notification state that was saved by version 0.8.0 or earlier to the current format.
 
-The texts in this module are those that 0.8.0 has stored. They must not follow changes in the wording of messages.
+Those versions used fragments of message text to remember which incidents they had reported. The strings in this module
+must match the text that 0.8.0 stored. Do not update them when the wording of notifications changes.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class _FormerOutbox(BaseModel):
 
 
 async def upgrade_outbox(ledger: Ledger, document: str) -> Outbox:
-    """Return an outbox with the unsent messages of a former one, and with keys for all that it has reported."""
+    """Convert an old outbox, keeping its unsent messages and its record of reported incidents."""
     former = _FormerOutbox.model_validate_json(document)
     outbox = Outbox(since=former.since, pending=former.pending)
     for message in outbox.pending:
@@ -85,7 +86,7 @@ async def _convert_conflicts(ledger: Ledger, binding_id: int, former_hashes: set
 
 
 def _convert_sync(former: _FormerOutbox, sync: SyncStatus, record: SyncRecord) -> None:
-    """Add to a record what was reported under one name. A renamed sync has several."""
+    """Add the incidents that were reported under one name to a record. A renamed sync has several names."""
     destination = f" to {sync.url} [{sync.branch}]" if sync.url else ""
     name_key, source_key = sync.name + destination, sync.source + destination
 
