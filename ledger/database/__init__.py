@@ -1,5 +1,10 @@
-"""PostgreSQL, and what it records for good: the ``log`` of events and the ``plans``.
+"""Connect to PostgreSQL, and store the ledger's permanent records: events and plans.
 
-``connections`` runs the named queries in ``sql/queries``, ``migrate`` creates the schema, and ``embedded`` starts a
-local server. :mod:`ledger.projections` derives tables from the log, and :mod:`ledger.store` is the interface to both.
+- ``log`` reads and appends events, and ``plans`` stores plans.
+- ``connections`` opens connections and runs the named queries in ``sql/queries``.
+- ``migrate`` creates and upgrades the database schema.
+- ``embedded`` starts a local PostgreSQL server.
+
+Two packages build on this package. :mod:`ledger.projections` computes summary tables from the events.
+:mod:`ledger.store` gives the rest of the application access to both the permanent records and the summary tables.
 """

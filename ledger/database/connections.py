@@ -1,7 +1,7 @@
-"""Connections to PostgreSQL, and the named queries that run on them.
+"""Open connections to PostgreSQL, and run SQL queries by name.
 
-Each module here and in the store has its queries in the file of the same name in ``sql/queries``. Every query is a read
-or an idempotent write, so it is safe to retry after a lost connection.
+The queries are defined in ``sql/queries``. Each file there is named after the Python module that uses its queries.
+Every query is either a read or an idempotent write, so a query can safely be retried after a lost connection.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ Record: TypeAlias = asyncpg.Record
 """A row of a query. Other packages import it from here, because only the store may import the driver."""
 
 Connection: TypeAlias = "asyncpg.Connection[Record] | asyncpg.pool.PoolConnectionProxy[Record]"
-"""A connection of its own, or one that the pool has lent."""
+"""A dedicated connection, or a connection borrowed from the pool."""
 
 # The bundled SQL files: the migrations and the named queries
 
@@ -50,7 +50,7 @@ _ACTION_HEADER = re.compile(r"-- action: (.+)")
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """The text of a file in ``sql/migrations`` whose name is its version."""
+    """A file in ``sql/migrations``. The file's name is the migration's version."""
 
     version: str
     text: str
@@ -68,7 +68,7 @@ def get_sql_dir() -> Path:
 
 
 def load_migrations(folder: Path | None = None) -> list[Migration]:
-    """Return the migrations in ``folder``, oldest first. It defaults to the bundled ones."""
+    """Return the migrations in ``folder``, oldest first. The default is the bundled folder."""
     migrations = []
     for path in sorted((folder or get_sql_dir() / "migrations").glob("*.sql")):
         migrations.append(Migration(path.stem, path.read_text(encoding="utf-8")))
@@ -134,13 +134,13 @@ class Host(NamedTuple):
 
 
 _last_hosts: dict[tuple[Host, ...], Host] = {}
-"""The host of each list that accepted the last connection. It is tried first."""
+"""For each list of hosts, the host that accepted the last connection. That host is tried first."""
 
 
 async def open_connection(
     dsn: str, *, application_name: str, timeouts: Timeouts, **options: Any
 ) -> asyncpg.Connection[Record]:
-    """Open a connection with the driver's ``options``. Its errors are not translated, so that the caller can retry."""
+    """Open a connection with the driver's ``options``. Errors are not translated, so that the caller can retry."""
     # PgBouncer refuses all other settings at startup.
     options["server_settings"] = {"application_name": application_name, "client_encoding": "UTF8", "timezone": "UTC"}
     connection = await _connect(validate_dsn(dsn), timeouts.connect, options)
@@ -168,7 +168,7 @@ async def _connect(dsn: str, timeout: float, options: dict[str, Any]) -> asyncpg
 
     if "target_session_attrs" not in parse_qs(urlsplit(dsn).query):
         options = options | {"target_session_attrs": "primary"}
-    # The driver can try several hosts, but never gets past one that is silent or is starting up.
+    # The driver can try several hosts, but never gets past a host that does not respond or is starting up.
     errors = []
     for host in sorted(hosts, key=lambda host: host != _last_hosts.get(hosts)):
         try:
@@ -217,8 +217,8 @@ def validate_dsn(dsn: str) -> str:
     """Return ``dsn``, after checking it. The driver's own validation errors can quote the password (G12).
 
     Raises:
-        ConfigurationError: It is not a PostgreSQL URI.
-        LedgerUnavailableError: A certificate or key that it names is unreadable, as it may be during a renewal.
+        ConfigurationError: The DSN is not a PostgreSQL URI.
+        LedgerUnavailableError: A certificate or key in the DSN is unreadable, as it may be during a renewal.
     """
     try:
         parts = urlsplit(dsn)
@@ -246,7 +246,7 @@ def _require_tls_files(parameters: Mapping[str, Sequence[str]]) -> None:
         path = parameters[name][-1]
         if not (os.path.isfile(path) and os.access(path, os.R_OK)):
             raise LedgerUnavailableError(
-                f"The {name} of the database DSN is not a readable file.",
+                f"The {name} path in the database DSN is not a readable file.",
                 next_action="correct the path, or the file's permissions",
             )
 
@@ -300,7 +300,8 @@ async def find_pending_migrations(connection: Connection, migrations: Sequence[M
     """Return the migrations that the database lacks.
 
     Raises:
-        LedgerSetupError: The migrations that it has are not the first of ``migrations``, so it cannot be upgraded.
+        LedgerSetupError: The applied migrations do not match the start of ``migrations``, so the database cannot be
+            upgraded.
     """
     if not await connection.fetchval(get_query("has_migrations")):
         return list(migrations)
@@ -311,7 +312,8 @@ async def find_pending_migrations(connection: Connection, migrations: Sequence[M
         raise LedgerSetupError(
             "The database was created by apply-ledger 0.1.0 or 0.2.0, and this version cannot use it."
             " Nothing was changed.",
-            next_action="keep it for that version, and point APPLY_LEDGER_DATA_DIR or APPLY_LEDGER_DSN to a new one",
+            next_action="keep this database for use with the old version, and point APPLY_LEDGER_DATA_DIR or "
+            "APPLY_LEDGER_DSN to a new database",
         )
     unknown = sorted(applied.keys() - {migration.version for migration in migrations})
     if unknown:
@@ -322,8 +324,8 @@ async def find_pending_migrations(connection: Connection, migrations: Sequence[M
     for migration in migrations[: len(applied)]:
         if applied.get(migration.version) != migration.checksum:
             raise LedgerSetupError(
-                f"The database was not migrated with this version's {migration.version}.",
-                next_action="use the version of apply-ledger that migrated it, or create a new database",
+                f"Database migration {migration.version} is missing, or does not match this version of apply-ledger.",
+                next_action="use the version of apply-ledger that migrated the database, or create a new database",
             )
     return list(migrations[len(applied) :])
 
@@ -387,8 +389,8 @@ class Session(ABC):
     async def fetch_by_peers(self, name: str, binding_id: int, peer_ids: Iterable[str], *others: Any) -> list[Record]:
         """Return all rows of a query that has ``peer_ids && $2``. A row with several of the peers may be repeated.
 
-        This asks for a few peers at a time. Given many, PostgreSQL ignores the index and compares each with every row.
-        For the 1,000 objects of a site among 100,000, that outlasts the statement timeout.
+        This asks for a few peers at a time. With many peers, PostgreSQL ignores the index and compares each peer with
+        every row. For the 1,000 objects of a site among 100,000, that scan exceeds the statement timeout.
         """
         wanted = sorted(set(peer_ids))
         rows = []
@@ -397,7 +399,7 @@ class Session(ABC):
         return rows
 
     async def fetch_one(self, name: str, *arguments: Any, action: str | None = None) -> Record:
-        """Return the row of a named query that has exactly one. ``action`` overrides its description in errors."""
+        """Return the single row of a named query. ``action`` overrides the query's description in errors."""
         text, description = get_query(name), action or describe_query(name)
         [row] = await self.run(lambda connection: connection.fetch(text, *arguments), action=description)
         return row

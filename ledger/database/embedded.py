@@ -1,17 +1,18 @@
-"""An embedded PostgreSQL server that starts on demand and is private to one user (ADR 0006).
+"""Run an embedded PostgreSQL server that starts on demand and is private to one user (ADR 0006).
 
-It listens only on a Unix socket in a private directory, and each role has a random password. It keeps running after the
-process that started it exits. Its folder contains::
+The server listens only on a Unix socket in a private directory, and each database role has a random password. The
+server keeps running in the background after apply-ledger exits. The server's folder contains::
 
-    apply-ledger.json    marks the folder as ours
+    apply-ledger.json    a marker that identifies the folder as belonging to apply-ledger
     credentials.json     the password of each role
-    owner.lock           held while the server is started or stopped
-    data/                PGDATA
-    socket/              the socket, unless this path would be too long or has a comma
-    programs/            a copy of the binaries, if the server's account cannot reach the originals
-    server.log
+    owner.lock           a lock that a process holds while starting or stopping the server
+    data/                PostgreSQL's data directory (PGDATA)
+    socket/              the socket, which goes under /tmp instead if this path is too long or contains a comma
+    programs/            a copy of the PostgreSQL binaries, if the server's account cannot access the originals
+    server.log           the server's log file
 
-PostgreSQL refuses to run as root. For root, the server runs under a separate account that owns ``data`` and ``socket``.
+PostgreSQL refuses to run as root. If apply-ledger runs as root, the server runs under a separate system account, which
+owns ``data`` and ``socket``.
 """
 
 from __future__ import annotations
@@ -173,7 +174,8 @@ class EmbeddedPostgres:
     def _build_folder_error(self, reason: str) -> StoreError:
         return StoreError(
             f"Cannot use {self._folder} as the data folder: {reason}.",
-            next_action="choose another with APPLY_LEDGER_DATA_DIR, or set APPLY_LEDGER_DSN to another PostgreSQL",
+            next_action="choose another folder with APPLY_LEDGER_DATA_DIR, or set APPLY_LEDGER_DSN to an "
+            "external PostgreSQL server",
         )
 
     @asynccontextmanager
@@ -184,7 +186,7 @@ class EmbeddedPostgres:
         except filelock.Timeout as exc:
             raise StoreError(
                 f"Another process is starting or stopping the embedded database in {self._folder}.",
-                next_action="wait for it, then try again",
+                next_action="wait for that process to finish, then try again",
             ) from exc
         except OSError as exc:
             raise self._build_folder_error(exc.strerror or type(exc).__name__) from exc
@@ -205,7 +207,7 @@ class EmbeddedPostgres:
             ) from exc
 
     async def _start(self, password: str) -> None:
-        """Create the cluster, start the server and create the database, each unless that is already done."""
+        """Create the cluster, start the server and create the database, skipping any step that is already done."""
         try:
             if not self._cluster.exists():
                 await asyncio.to_thread(self._cluster.create, password)
@@ -285,7 +287,7 @@ class Cluster:
         return pid if self._works_in_data_folder(pid) else None
 
     def find_processes(self) -> list[int]:
-        """Return the process IDs of the server and its backends, but not of a shell that was left in its folder."""
+        """Return the process IDs of the server and its backends. Other programs in the data directory are ignored."""
         servers = [process.pid for process in psutil.process_iter(["name"]) if process.info["name"] == "postgres"]
         return [pid for pid in servers if self._works_in_data_folder(pid)]
 
@@ -325,7 +327,7 @@ class Cluster:
             self._run("pg_ctl", "stop", "-s", "-D", self.data, "-m", mode, "-t", str(int(self.timeout)))
 
     def _works_in_data_folder(self, pid: int) -> bool:
-        """Return whether ``data`` is the working directory of a process, as it is for all of this cluster's."""
+        """Return whether a process runs in ``data``, which is the working directory of all the cluster's processes."""
         try:
             return pid > 0 and Path(psutil.Process(pid).cwd()) == self.data.resolve()
         except psutil.Error:  # The process has exited, is a zombie or belongs to another account.

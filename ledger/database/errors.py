@@ -1,7 +1,8 @@
-"""Errors of the store, and their translation from the driver's.
+"""Define apply-ledger's database errors, and translate the PostgreSQL driver's exceptions into these errors.
 
-Errors are classified by SQLSTATE. The functions in ``sql/schema.sql`` raise codes of class ``LG``, each with a message
-that says what happened. The table below adds the error class and the next step.
+Errors are classified by SQLSTATE, which is PostgreSQL's five-character error code. Our own SQL functions in
+``sql/schema.sql`` raise codes that start with ``LG``, together with a message that says what happened. The table
+``_ERRORS`` maps each code to an exception class and to advice for the user.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ class UnreadableValueError(IntegrityError):
 
 
 class LostEventsError(StoreError):
-    """A log lacks events that it once had, as after a failover or a restore, and nobody has accepted that yet."""
+    """The log has lost events, for example in a failover or a restore, and nobody has accepted the loss yet."""
 
     exit_code = ExitCode.TAMPERED
 
@@ -75,7 +76,7 @@ class FencedError(StoreError):
 
 
 class SettlePeriodError(StoreError):
-    """An earlier request may still be running in the destination, for another ``facts["seconds"]``."""
+    """Infrahub may still be processing an earlier write. ``facts["seconds"]`` is the remaining time to wait."""
 
     exit_code = ExitCode.BUSY
 
@@ -109,11 +110,12 @@ EPOCH_MOVED = "LG002"
 HEAD_MOVED = "LG005"
 
 GET_WRITE_ACCESS = (
-    "to commit or decide, set APPLY_LEDGER_SERVER and APPLY_LEDGER_TOKEN; "
-    "to run or maintain the service, use a login with ledger_writer"
+    "to commit, approve or reject plans, set APPLY_LEDGER_SERVER and APPLY_LEDGER_TOKEN; "
+    "to run or maintain the service, use a database login with the role ledger_writer"
 )
 ACCEPT_LOSS = (
-    "return to a database that has them, or run `apply-ledger accept-loss --reason TEXT` with a writer's login"
+    "switch to a database that still has the lost events, "
+    "or run `apply-ledger accept-loss --reason TEXT` with a writer's login"
 )
 
 _INVESTIGATE = "stop the writers of this destination, run `apply-ledger verify` and investigate the conflict"
@@ -125,26 +127,26 @@ _POOLER = "connect to PostgreSQL directly, use a pooler in session mode, or enab
 _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG001": (FencedError, "let the new writer continue the run"),  # the writer lost its lease
     EPOCH_MOVED: (LeaseHeldError, "claim the lease again"),  # another claim came first
-    "LG003": (LeaseHeldError, "wait for the lease, or let its holder apply the run"),  # the lease is held
-    "LG004": (IntegrityError, _INVESTIGATE),  # an event id has other content
+    "LG003": (LeaseHeldError, "wait for the other writer, or let that writer apply the run"),  # the lease is held
+    "LG004": (IntegrityError, _INVESTIGATE),  # an event id already exists with different content
     HEAD_MOVED: (StoreError, "try again"),  # the log has grown meanwhile
-    "LG006": (SettlePeriodError, "wait for the settle period to end"),
+    "LG006": (SettlePeriodError, "wait, because Infrahub may still be processing an earlier write"),
     "LG007": (CommandRefusedError, "shorten the text"),  # a body is too large
     "LG010": (StoreError, "commit a plan for this destination first"),  # unknown binding
     "LG011": (IntegrityError, "find out who attempted the change"),  # a change to an append-only table
     "LG012": (CommandRefusedError, "let the first commit finish, or commit a new plan"),  # the commit has other fields
-    "LG013": (CommandRefusedError, "create and commit a new plan"),  # the run has another plan
-    # the open run has another policy
+    "LG013": (CommandRefusedError, "create and commit a new plan"),  # the run has a different plan
+    # the open run has a different policy
     "LG014": (CommandRefusedError, "stop the run, then resume it with the new policy"),
     "LG015": (CommandRefusedError, "commit the run, or list the runs with `apply-ledger runs`"),  # unknown run
-    "LG016": (CommandRefusedError, "check its result with `apply-ledger runs show RUN`"),  # the run has ended
+    "LG016": (CommandRefusedError, "check the run's result with `apply-ledger runs show RUN`"),  # the run has ended
     "LG017": (
         CommandRefusedError,
-        "wait for its writer; `apply-ledger runs show RUN` says how it goes on",
+        "wait for the writer to finish the run; `apply-ledger runs show RUN` shows the next step",
     ),
     "LG018": (CommandRefusedError, "wait for the command that `apply-ledger runs show RUN` lists, or stop the run"),
     "LG019": (IntegrityError, _INVESTIGATE),  # a plan does not match its checksum
-    "LG020": (IntegrityError, _INVESTIGATE),  # the run has another manifest
+    "LG020": (IntegrityError, _INVESTIGATE),  # the run has a different manifest
     "LG025": (LeaseHeldError, "let the other process continue"),  # the relay is held
     "LG026": (FencedError, "let the other process continue"),  # the relay lost its claim
     "LG027": (IntegrityError, _INVESTIGATE),  # the relay's cursor would move backwards
@@ -166,8 +168,14 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
     "LG041": (CommandRefusedError, "create a new plan"),  # the plan was rejected or superseded
     "LG060": (LostEventsError, ACCEPT_LOSS),
-    "LG070": (DestinationFrozenError, "wait until it is unfrozen; `apply-ledger status` says who froze it"),
-    "LG071": (CommandRefusedError, "read the new reason in the dashboard or with `apply-ledger status`, then decide"),
+    "LG070": (
+        DestinationFrozenError,
+        "wait until the destination is unfrozen; `apply-ledger status` says who froze it",
+    ),
+    "LG071": (
+        CommandRefusedError,
+        "read the reason for the new freeze in the dashboard or with `apply-ledger status`, then decide",
+    ),
     "08": (LedgerUnavailableError, _RETRY),  # connection exception
     "23505": (IntegrityError, _INVESTIGATE),  # unique violation
     "25006": (LedgerUnavailableError, "connect to the primary, not to a replica"),  # read-only transaction
@@ -217,7 +225,7 @@ def translate_errors(action: str) -> Iterator[None]:
         raise LedgerUnavailableError(f"Could not {action}: the connection timed out.", next_action=_RETRY) from exc
     except asyncpg.ClientConfigurationError as exc:  # str(exc) would add a hint on a second line.
         message = f"Could not {action}: the DSN is invalid ({exc.args[0]})."
-        raise LedgerSetupError(message, next_action="correct its parameters") from exc
+        raise LedgerSetupError(message, next_action="correct the DSN's parameters") from exc
     except ssl.SSLError as exc:  # Not a setup error, so that a worker survives the renewal of a certificate.
         raise LedgerUnavailableError(f"Could not {action}: TLS failed ({exc}).", next_action=_CERTIFICATES) from exc
     except DRIVER_ERRORS as exc:

@@ -1,4 +1,8 @@
-"""Bindings and their logs of events. Durations are in seconds, measured by the database clock."""
+"""Register destinations, and read and append their events.
+
+A destination is one branch of an Infrahub server. The code calls a destination a *binding*. Each destination has its
+own log of events. All durations in this module are in seconds, and are measured by the database's clock.
+"""
 
 from __future__ import annotations
 
@@ -83,7 +87,8 @@ class UncheckedWrite:
 
     Attributes:
         sent_after: The time of the event that precedes the first attempt at the operation.
-        is_overtaken: Whether another run has started since, or a merge or a transfer has changed its source's claims.
+        is_overtaken: Whether another run has started since, or a merge or a transfer has changed the claims of the
+            write's source.
     """
 
     position: int
@@ -125,20 +130,26 @@ class BindingQueries:
         return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, ids, False)]
 
     async def list_active(self) -> list[BindingRow]:
-        """Return the bindings without the dormant ones: ended branches that have nothing left to do or to project."""
+        """Return all bindings that are not dormant.
+
+        A dormant binding is an ended branch with no remaining work and no events left to project.
+        """
         return [_parse_binding(row) for row in await self._session.fetch_all("bindings", None, None, None, True)]
 
     async def list_without_proposals(self) -> list[BindingRow]:
-        """Return all bindings but the branches of proposals, whose runs also belong to the default branch."""
+        """Return all bindings except the branches of proposals, whose runs also belong to the default branch."""
         return await self.list_all(await self._session.fetch_value("bindings_without_proposals"))
 
     async def list_to_sign(self, min_events: int) -> list[BindingRow]:
-        """Return all bindings but the dormant ones that end with a checkpoint or have fewer than ``min_events``."""
+        """Return the bindings that may need a checkpoint.
+
+        A dormant binding is omitted if its log ends with a checkpoint, or has fewer than ``min_events`` events.
+        """
         return await self.list_all(await self._session.fetch_value("bindings_to_sign", min_events))
 
 
 class EventQueries:
-    """The events of each log. A writer appends its own through ``WriterStore``."""
+    """The events of each log. A writer appends its own events through ``WriterStore``."""
 
     def __init__(self, session: Session, bindings: BindingQueries) -> None:
         self._session = session
@@ -219,7 +230,7 @@ class EventQueries:
         return [UncheckedWrite(**row) for row in await self._session.fetch_all("unchecked_writes", binding_id)]
 
     async def list_unchecked_bindings(self, url: str) -> list[BindingRow]:
-        """Return the bindings of a server that have such outcomes."""
+        """Return the bindings of a server that have unchecked unknown outcomes."""
         rows = await self._session.fetch_all("unchecked_bindings", url)
         bindings = [await self._bindings.get_by_id(row["id"]) for row in rows]
         return [binding for binding in bindings if binding is not None]

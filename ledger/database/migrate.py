@@ -1,7 +1,7 @@
-"""Installation and migration of the schema.
+"""Create and upgrade the database schema.
 
-A run is one transaction, so it either brings the database up to date or changes nothing. There are no down migrations,
-because events are never rewritten.
+All pending migrations run in a single transaction, so an upgrade either completes or changes nothing. Downgrades are
+not supported, because recorded events are never rewritten.
 """
 
 from __future__ import annotations

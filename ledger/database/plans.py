@@ -1,4 +1,12 @@
-"""Content-addressed storage of plans, manifests and event details. Lines include their newline."""
+"""Store plans in the database, and read them back.
+
+A plan's content is stored under its checksum, so runs with identical plans share one copy. The manifest, which contains
+the plan's metadata, is stored separately for each run. Plan files are read line by line, and each line includes its
+trailing newline.
+
+Some events contain only the SHA-256 digest of additional data. This module also stores that data, which is called the
+event's *detail*.
+"""
 
 from __future__ import annotations
 
@@ -54,7 +62,7 @@ class PlanExcerpt:
 
 
 class PlanQueries:
-    """The stored plans. Checksums are in hex. The iterators raise ``StoreError`` for an unknown one."""
+    """The stored plans. Checksums are in hex. The iterators raise ``StoreError`` for an unknown checksum."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
@@ -94,7 +102,7 @@ class PlanQueries:
         coverage: Iterable[bytes] | None,
         claims: Iterable[bytes] | None = None,
     ) -> None:
-        """Store the part of a plan that runs with the same checksum share, unless it is already stored.
+        """Store a plan's content, unless it is already stored. Runs with the same checksum share this content.
 
         Args:
             checksum: The plan checksum. The database recomputes it.
@@ -250,7 +258,7 @@ class PlanQueries:
         )
 
     async def store_detail(self, data: bytes) -> str:
-        """Store what an event has only the digest of, and return its SHA-256 in hex."""
+        """Store an event's detail, and return its SHA-256 in hex. The event itself contains only this digest."""
         digest: bytes = await self._session.fetch_value("store_detail", data)
         return digest.hex()
 

@@ -1,4 +1,4 @@
-"""A PostgreSQL server that exists only while one command needs it (ADR 0026)."""
+"""Start a temporary PostgreSQL server for a single command, and remove the server afterwards (ADR 0026)."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ if read -r pid < "$1/data/postmaster.pid"; then
 fi
 rm -rf "$1" "$2"
 """
-"""Waits for the end of its input, stops the server in the folder $1, and removes that and the socket folder $2."""
+"""Waits until stdin is closed, stops the server in the folder $1, and removes $1 and the socket folder $2."""
 
 
 @asynccontextmanager
@@ -57,7 +57,8 @@ async def create_temporary_database() -> AsyncIterator[str]:
             reason = exc.message if isinstance(exc, StoreError) else f"{exc.strerror}."
             raise StoreError(
                 f"Could not start a temporary database. {reason}",
-                next_action="set TMPDIR to a folder with free space; `apply-ledger verify --log-only` needs none",
+                next_action="set TMPDIR to a folder with free space; `apply-ledger verify --log-only` works without "
+                "a temporary database",
             ) from exc
         dsn = cluster.dsn("postgres", user=SUPERUSER, password=password)
         await migrate(dsn)
@@ -66,7 +67,7 @@ async def create_temporary_database() -> AsyncIterator[str]:
 
 @contextmanager
 def _reserve_cluster() -> Iterator[Cluster]:
-    """Yield a cluster in a new folder. Another process removes it, so that this happens even if ours is killed."""
+    """Yield a cluster in a new folder. A helper process removes the folder, even if this process is killed."""
     cluster = Cluster(Path(tempfile.mkdtemp(prefix="apply-ledger-temporary-")), settings=_SETTINGS)
     command = ["/bin/sh", "-c", _CLEANUP_SCRIPT, "sh", str(cluster.folder), str(cluster.sockets)]
     with subprocess.Popen(

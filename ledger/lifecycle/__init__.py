@@ -1,6 +1,11 @@
-"""What becomes of a committed plan. These models and rules need no database.
+"""Model what happens to a plan after it is committed.
 
-``run`` is the model of a run, and ``run_fold`` computes it from events, with its ``approvals`` and ``proposals``.
-``approval_rules`` finds the changes that need a decision. ``held_changes`` and ``retries`` tell a later pass which
-changes wait, were rejected or have failed.
+The models and rules in this package do not use the database. These are the main modules:
+
+- ``run`` defines the model of a run, which is the execution of one plan.
+- ``run_fold`` computes the state of a run from the run's events.
+- ``approval_rules`` finds the changes that require approval.
+- ``approvals`` tracks a run's request for approval, and ``proposals`` tracks a run's Proposed Change in Infrahub.
+- ``held_changes`` lets a later sync recognise changes that are waiting for approval or were rejected.
+- ``retries`` decides when a sync retries a failed write.
 """

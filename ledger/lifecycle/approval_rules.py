@@ -1,13 +1,19 @@
-"""Which changes of a plan need a decision: those that an approval rule covers, and branch-agnostic writes (ADR 0032).
+"""Find the changes in a plan that require approval (ADR 0032).
 
-With ``require_approval = {deletes = true}``, a plan that deletes device sw1 needs an approver, because "it deletes 1
-object". A plan is judged by its operations and claims, never by its summary.
+For example, with ``require_approval = {deletes = true}``, a plan that deletes the device sw1 requires approval. The
+reported reason is "it deletes 1 object". The rules examine the plan's actual writes and ownership changes, and never
+rely on the plan's summary.
 
-With ``deletes = {except = ["DcimCable"]}``, the delete of a cable is *exempt* from that rule. Only the kinds
-in its cascade count, which the writer compares with the destination.
+With ``deletes = {except = ["DcimCable"]}``, deleting a cable is *exempt* from the rule for deletes. A delete can
+cascade, which means that Infrahub also removes dependent objects. A delete is exempt only if every removed object is of
+an exempt kind. The plan lists the removed objects, and the writer checks that list against Infrahub.
 
-``max_deletes`` is one more rule, which applies even under ``"never"``. With 100, a plan may delete 100
-switches without an approver, and 5,000 objects if their ports and all else in their cascades count.
+The limit ``max_deletes`` applies even with ``require_approval = "never"``. With ``max_deletes = 100``, a plan may
+delete 100 switches without approval. Including cascades, such as the ports of those switches, the plan may remove 50
+times as many objects, or 5,000 in total.
+
+This module also finds writes to branch-agnostic data, which Infrahub shares between all branches. Such a write cannot
+be reviewed in a Proposed Change. If Proposed Changes are required, a person must approve the write instead.
 """
 
 from __future__ import annotations
@@ -24,7 +30,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 
 CASCADE_FACTOR = 50
-"""The number of objects, cascades included, that each of ``max_deletes`` allows. That is a switch with its ports."""
+"""The ratio of removable objects, cascades included, to ``max_deletes``. It allows for a switch with its ports."""
 
 
 def match_approval_rules(
@@ -38,13 +44,13 @@ def match_approval_rules(
 ) -> dict[Hold, set[TargetId]]:
     """Return a hold for each rule that a verified plan matches, with the targets of the changes that it covers.
 
-    Its reason is a clause such as "it deletes 2 objects". There are none if the plan needs no approval.
+    Each hold's reason is a clause such as "it deletes 2 objects". The result is empty if the plan needs no approval.
 
     Args:
         changes: All changes of the plan.
         schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
         required: The destination's ``require_approval``.
-        max_deletes: Its limit on deletes, or None if that is not known.
+        max_deletes: The destination's limit on deletes, or None if the limit is not known.
         postponed: The changes that the planner leaves to a later plan. They count towards ``more_than``, so that no
             part of a bulk change is applied only because the rest has to wait.
         requested: The changes that already wait in a request. Like the postponed ones, they count towards
@@ -168,7 +174,8 @@ def validate_approval_kinds(required: ApprovalPolicy | None, schema: Destination
     unknown = [with_close_match(kind, schema.kinds) for kind in kinds if kind not in schema.kinds]
     if unknown:
         raise ConfigurationError(
-            f"The destination's require_approval names a kind that its schema lacks: {', '.join(unknown)}.",
+            f"The destination's require_approval setting names a kind that is not in the Infrahub "
+            f"schema: {', '.join(unknown)}.",
             next_action="correct or remove the entry in apply-ledger.toml, and restart the worker",
         )
 
@@ -179,7 +186,10 @@ def writes_or_forces(changes: Sequence[Change]) -> bool:
 
 
 def list_forced_fields(changes: Sequence[Change]) -> list[str]:
-    """Return the fields that a plan takes from their owners, as ``node.field``. Admission refuses unlisted ones."""
+    """Return the fields that a plan takes from their owners, as ``node.field``.
+
+    Admission refuses a plan that takes a field without listing it.
+    """
     return sorted(f"{change.target}.{name}" for change in changes for name in change.forced)
 
 
@@ -202,7 +212,7 @@ def _is_branch_agnostic(change: Change, schema: DestinationSchema) -> bool:
             return True
         if operation.action == "update" and operation.created_by is None:
             kind = schema.kinds[operation.kind]
-            # An update also lists the fields that only name its object. Just those that change have an observed value.
+            # An update also lists the fields that only identify its object. Only changed fields have an observed value.
             names = change.observed or operation.field_values
             fields = (kind.attributes.get(name) or kind.relationships.get(name) for name in names)
             if any(field is not None and field.is_branch_agnostic for field in fields):

@@ -1,13 +1,16 @@
-"""A run's request for a decision, and what its events make of it (ADR 0032).
+"""Compute the state of a run's request for approval from the run's events (ADR 0032).
 
-A request starts as ``waiting``, and goes one of three ways:
+A request starts in the state ``waiting``, and then moves to one of three states:
 
-* It is ``approved``. The writer then checks the plan again, and ``admission`` has the result. The run starts if it has
-  ``passed``. Otherwise the approval stands, and the run can be resumed.
-* It is ``rejected``, until a person has ``lifted`` the rejection or the source has ``withdrawn`` all of its changes.
-* It is ``superseded`` by a later run. That can also happen after an approval.
+- The state is ``approved`` if a person approves the plan. The writer then checks the plan again, and the field
+  ``admission`` shows the result. If the checks pass, the run starts. Otherwise the approval remains valid, and the run
+  can be resumed later.
+- The state is ``rejected`` if a person rejects the plan. If a person later cancels the rejection, the state becomes
+  ``lifted``. If the source no longer asks for any of the rejected changes, the state becomes ``withdrawn``.
+- The state is ``superseded`` if a later run replaces the request. An approved request can be superseded too.
 
-If only some changes are rejected or withdrawn, the request is also *narrowed*: the others wait as a new run.
+Sometimes only a part of a request is rejected or withdrawn. The remaining changes then move to a new run, which waits
+for approval. This is called *narrowing* the request.
 """
 
 from __future__ import annotations
@@ -60,14 +63,15 @@ class Decision(PlanDecided):
 
 
 class Approval(BaseModel):
-    """A run's latest request for a decision, and what became of it."""
+    """A run's latest request for approval, and the request's current state."""
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
     run_id: str
     state: Literal["waiting", "approved", "superseded", "rejected", "lifted", "withdrawn"] = Field(
         default="waiting",
-        description="A rejection ends as `lifted` by a person, or as `withdrawn` once its source asks for none of it.",
+        description="The state of the request. A rejection becomes `lifted` if a person cancels it, or "
+        "`withdrawn` if the source no longer asks for any of the rejected changes.",
     )
     request: ApprovalRequested
     requested_at: datetime
@@ -75,25 +79,31 @@ class Approval(BaseModel):
     decision: Decision | None = Field(default=None, description="The approval or rejection.")
     lifted: Decision | None = None
     superseded_by: str | None = None
-    is_narrowed: bool = Field(default=False, description="Whether some changes were taken out, leaving `remainder`.")
-    remainder: str | None = Field(
-        default=None, description="The run that waits with the changes that were neither rejected nor withdrawn."
+    is_narrowed: bool = Field(
+        default=False,
+        description="Whether some changes were removed from the request. Any other changes moved to the run "
+        "`remainder`.",
     )
-    withdrawn_by: list[str] = Field(default=[], description="The runs that ended the rejection of some changes.")
+    remainder: str | None = Field(
+        default=None, description="The new run that contains the changes that were neither rejected nor withdrawn."
+    )
+    withdrawn_by: list[str] = Field(
+        default=[], description="The later runs in which the source stopped asking for some of the rejected changes."
+    )
     admission: Literal["passed", "refused", "deferred"] | None = Field(
         default=None,
-        description="The result of the writer's checks after the approval. A run is `deferred` while its source has "
-        "an open proposal.",
+        description="The result of the writer's checks after the approval. `deferred` means that the run "
+        "must wait, because its source still has an open Proposed Change.",
     )
 
     @property
     def is_deferred(self) -> bool:
-        """Whether the plan is approved, and the first pass after the end of the open proposal resumes it."""
+        """Whether the plan is approved, but waits for an open proposal to end. The next pass then resumes the run."""
         return self.state == "approved" and self.admission == "deferred"
 
     @property
     def is_pending(self) -> bool:
-        """Whether the plan may yet start: it waits, or is approved and has not started, even if it was refused."""
+        """Whether the plan can still start. This includes an approved plan that the writer refused before its start."""
         return self.state in ("waiting", "approved") and self.admission != "passed"
 
     @property
@@ -108,7 +118,7 @@ class Approval(BaseModel):
 
     @property
     def waiting_since(self) -> datetime:
-        """When its changes began to wait. Those of a remainder have waited since the first plan was made."""
+        """When the changes began to wait. For a remainder, this is when the original plan was made."""
         return self.seniority[0] if self.request.narrows else self.requested_at
 
     @property
@@ -123,7 +133,7 @@ class Approval(BaseModel):
 
     @property
     def releaser(self) -> Principal | None:
-        """Who released a plan that only a guard held. This can be its committer."""
+        """The person who accepted a plan that was held only by a guard. This person can be the committer."""
         return self.grant.principal if self.grant and not self.request.needs_approver else None
 
     @property
@@ -141,9 +151,12 @@ class Approval(BaseModel):
         """A sentence for each check that the committer has waived. The plan's checksum does not cover these."""
         waivers = []
         if self.request.policy.allow_stale:
-            waivers.append("The commit allows a stale plan: it runs even if its source has applied another plan since.")
+            waivers.append(
+                "The commit allows a stale plan: the plan runs even if its source has applied another plan "
+                "in the meantime."
+            )
         if self.request.policy.allow_destination_change:
-            waivers.append("The commit allows another destination than the one that the plan was made for.")
+            waivers.append("The commit allows the plan to run even if it was made for a different destination.")
         return waivers
 
     @property
@@ -153,13 +166,13 @@ class Approval(BaseModel):
 
     @property
     def is_about_edits(self) -> bool:
-        """Whether the plan is held only because it undoes manual edits, and a rejection just keeps those."""
+        """Whether the plan is held only because it undoes manual edits, so that a rejection just keeps the edits."""
         return self.request.offers_keep and self.causes == {"manual_edit"}
 
     @property
     def is_routine(self) -> bool:
-        """Whether the plan is held only for consent: neither a guard nor ``max_deletes`` doubts its source."""
-        # A suspected rename doubts only its own match, and says nothing about the deletes in the same request.
+        """Whether the plan only needs routine approval: no guard suspects the data, and ``max_deletes`` is met."""
+        # A suspected rename questions only its own match, and says nothing about the deletes in the same request.
         holds = [hold for hold in self.request.holds if not hold.is_guess]
         for hold in holds:
             if hold.cause not in ("unconfirmed_delete", "approval_rule") or hold.limit is not None:
@@ -186,11 +199,14 @@ class Approval(BaseModel):
         return max_deletes > limit
 
     def pass_on_hold(self, reason: str) -> Hold:
-        """Return the hold of a later plan that takes over changes which wait for an approver in this request."""
+        """Return the hold for a later plan that takes over some of this request's changes while they await approval."""
         return Hold(cause="approval_rule", reason=reason, limit=self.exceeded_limit)
 
     def list_sources(self, transfers: TransferHistory) -> list[str]:
-        """Return the source of the request, and then those to which it has passed since. The last may withdraw it."""
+        """Return the request's source, followed by the recipients of its later transfers.
+
+        Only the last source may withdraw the request.
+        """
         return transfers.since(self.requested_position).list_names(self.request.source)
 
     def describe_rejection(self) -> str:
@@ -199,12 +215,12 @@ class Approval(BaseModel):
         return f"rejected by {who} (undo with `apply-ledger approve {self.run_id} --reason TEXT --yes`)"
 
     def covers(self, fingerprint: str) -> bool:
-        """Return whether this request is untried and has the same changes, so that no new one is needed."""
+        """Return whether this request is untried and has the same changes, so that no new request is needed."""
         return self.is_untried and self.request.fingerprint == fingerprint
 
 
 def fold_approval(events: Iterable[StoredEvent]) -> Approval | None:
-    """Return a run's approval from its events, given oldest first, or None if it has not asked for one."""
+    """Return a run's approval from its events, given oldest first, or None if the run has no request."""
     return reduce(advance_approval, events, None)
 
 
@@ -212,7 +228,7 @@ def advance_approval(approval: Approval | None, event: StoredEvent) -> Approval 
     """Return a run's approval after its next event. An unreadable event changes nothing, and ``verify`` reports it."""
     with suppress(ValidationError):
         request = _parse_request(event)
-        # A run asks again if a rule has come to apply since its committer released it.
+        # A run asks again if an approval rule started to apply after the committer accepted the run.
         if request is not None and (approval is None or approval.state == "approved"):
             return Approval(
                 run_id=str(event.run_id),
@@ -265,7 +281,7 @@ def _get_updates(approval: Approval, event: StoredEvent) -> dict[str, object]:
 
 
 def _parse_decision(event: StoredEvent, plan_checksum: str) -> Decision | None:
-    """Return None for an event that is not a decision, or is one about another plan."""
+    """Return None for an event that is not a decision, or is a decision about a different plan."""
     if event.kind not in (EventKind.PLAN_APPROVED, EventKind.PLAN_REJECTED, EventKind.REJECTION_LIFTED):
         return None
     body = PlanDecided.model_validate_json(event.body)

@@ -1,11 +1,12 @@
-"""Why a write did not succeed, in one word that a dashboard can group by.
+"""Classify unsuccessful writes by cause, so that a dashboard can group them.
 
-Every write that Infrahub turns down has the error ``OutcomeUnknownError``, because no answer proves that nothing was
-written (G5). Its event also has the status and the code of the answer::
+An error response from Infrahub never proves that nothing was written (G5). Every write that Infrahub refuses is
+therefore recorded with the same error, ``OutcomeUnknownError``. To tell these writes apart, this module uses the HTTP
+status and the error code of the response. For example, the following event has the cause ``permission_denied``::
 
-    {"error": "OutcomeUnknownError", "http_status": 200, "server_code": "PERMISSION_DENIED"}    permission_denied
+    {"error": "OutcomeUnknownError", "http_status": 200, "server_code": "PERMISSION_DENIED"}
 
-The cause is stored in ``ledger.operation``, so a change to these rules needs a migration.
+The cause is stored in the table ``ledger.operation``, so changing the classification requires a database migration.
 """
 
 from __future__ import annotations

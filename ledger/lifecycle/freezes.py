@@ -1,4 +1,7 @@
-"""The freeze of a destination, as it follows from the log (ADR 0087)."""
+"""Model a change freeze, during which apply-ledger writes nothing to an Infrahub branch (ADR 0087).
+
+The model is built from the ledger's events. It says who set the freeze, when and why.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,9 @@ class Freeze(View):
     binding_id: int
     url: str
     branch: str
-    decisions: list[FreezeDecision] = Field(description="The one that set it, and then those that repeated it.")
+    decisions: list[FreezeDecision] = Field(
+        description="The decision that started the freeze, followed by any later decisions to freeze the same branch."
+    )
 
     @property
     def binding(self) -> DestinationBinding:

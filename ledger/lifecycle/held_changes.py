@@ -1,8 +1,11 @@
-"""The changes that wait for a decision or were rejected, and how a later plan is found to repeat one (ADR 0032).
+"""Detect when a new plan repeats a change that is waiting for approval or was rejected (ADR 0032).
 
-Suppose that a person rejects a new serial for device sw1. The next plan has another checksum if any row differs, so it
-is compared with the request change by change. A *fingerprint* recognises the identical change, and :class:`HeldChange`
-also recognises one that overlaps it, such as the same serial along with a new description.
+Suppose that a person rejects a new serial number for the device sw1. The next plan must not write that serial number.
+Comparing the checksums of the two plans is not enough, because any unrelated edit in the source changes the checksum.
+The plans are therefore compared one change at a time.
+
+A *fingerprint* is a hash of a change, and detects an exact repeat. :class:`HeldChange` also detects a partial repeat,
+such as an update that sets the rejected serial number together with a new description.
 """
 
 from __future__ import annotations
@@ -52,10 +55,10 @@ class HeldChange:
     """A write that waits for a decision, or was rejected. Its methods take a ``later`` change to the same object.
 
     Attributes:
-        approval: The request that it belongs to.
-        hold: Why it was held. None if it has no hold of its own, and only needs another held change.
+        approval: The request that the change belongs to.
+        hold: Why the change was held. None if the change is held only because it depends on another held change.
         forced: The nodes and fields that it takes with ``--force-conflicts``. A link can be owned at its far end, so a
-            change of links has all those of its request.
+            change of links has all the forced fields of its request.
     """
 
     change: Change
@@ -65,17 +68,17 @@ class HeldChange:
 
     @property
     def target(self) -> TargetId:
-        """The key by which plans name the change. It follows a node that a revert has created again."""
+        """The id by which new plans refer to the change. If a revert recreated the node, this is the new node id."""
         return self.change.target
 
     @property
     def recorded_target(self) -> TargetId:
-        """The key by which its own plan, and so a decision or a withdrawal, names the change."""
+        """The id of the change in its original plan. Decisions and withdrawals use this id."""
         return self.change.operation.target if self.change.operation else self.target
 
     @property
     def later_target(self) -> TargetId:
-        """The target of a later change to the same object. That of a create changes if a kind is renamed."""
+        """The target of a later change to the same object. A create's target changes if its kind is renamed."""
         operation = self.change.operation
         if operation is None or operation.action != "create":
             return self.target
@@ -116,14 +119,14 @@ class HeldChange:
 
     @property
     def gives_up_key(self) -> bool:
-        """Whether the source has dropped or renamed the object. The rejection of a doubted rename denies that."""
+        """Whether the source has dropped or renamed the object. A rejected doubted rename does not count."""
         if self.is_doubted_rename and self.is_rejected and self.approval.lifted is None:
             return False
         return self.change.action == "delete" or not self.change.observed.keys().isdisjoint(self.operation.identity)
 
     @property
     def claims_node(self) -> bool:
-        """Whether the source maps an existing node. The rejection of a doubted rename denies that."""
+        """Whether the source maps an existing node. A rejected doubted rename does not count."""
         claim = self.change.claim.claim if self.change.claim else None
         if claim is not None and claim.update_only:
             return False
@@ -136,7 +139,7 @@ class HeldChange:
 
     @property
     def keeps_edit(self) -> bool:
-        """Whether its rejection is the choice to keep a manual edit, and says nothing about its other fields."""
+        """Whether the rejection only means "keep the manual edit", and does not cover the change's other fields."""
         line = self.change.line
         if not self.is_rejected or line is None or not line.undone_edits:
             return False
@@ -148,7 +151,7 @@ class HeldChange:
             return True
         if not self.approval.request.offers_keep:
             return False
-        # Its other fields were never in doubt, unless the recorded cause hides another one.
+        # The change's other fields were not the reason for the hold, unless the recorded cause hides a second cause.
         hidden = self.approval.causes & {"mass_delete", "similar_key", "branch_agnostic"}
         return self.hold is not None and self.hold.cause == "manual_edit" and not hidden
 
@@ -162,27 +165,30 @@ class HeldChange:
 
     @property
     def follows_kept_edit(self) -> bool:
-        """Whether it has only waited for the repair of an edit that was then kept. Nobody has said no to it."""
+        """Whether the change only depended on overwriting a manual edit that a person then kept.
+
+        Nobody has rejected the change itself.
+        """
         is_indirect = self.hold is None and not self.is_rejected_by_name and self.change.action != "delete"
         return self.is_rejected and is_indirect and self.approval.is_about_edits and not self.keeps_edit
 
     @property
     def keeps_objects(self) -> bool:
-        """Whether its rejection is the choice to keep the nodes that it spares, and leaves nothing to correct.
+        """Whether the rejection only means "keep these objects", so that nothing needs to be corrected.
 
         The holds of the whole request decide, because ``approval_rule`` hides ``mass_delete`` on a single change.
         """
         if not self.is_rejected:
             return False
         is_closed_proposal = not self.approval.request.holds
-        if is_closed_proposal:  # Only the change's own cause is known, so it must be one that hides no other.
+        if is_closed_proposal:  # Only the change's own cause is known, and it must not hide a second cause.
             return self.change.hold_cause in (None, "unconfirmed_delete")
         return self.approval.is_routine
 
     def list_spared_nodes(self, unlinking: Container[str]) -> Sequence[TargetId]:
         """Return the targets that a plan may not delete while this change is rejected.
 
-        A person who rejects the update of a cable by name also spares the switch whose delete it needs.
+        Suppose that a cable's update depends on a switch's delete. Rejecting the update by name also keeps the switch.
         ``unlinking`` has the ids of the nodes that would give up a link or a name because of a delete.
         """
         if self.change.action == "delete":
@@ -214,7 +220,7 @@ class HeldChange:
         return self.overlaps(later)
 
     def is_contained_in(self, later: Change) -> bool:
-        """Return whether a later change that overlaps this one does all that this one does."""
+        """Return whether a later, overlapping change includes every effect of this change."""
         if self.change.action == "create":
             later_values = omit_blanks(later.merge_operations().field_values)
             values = omit_blanks(self.operation.field_values)
@@ -248,9 +254,9 @@ def list_held_changes(approval: Approval, artifact: PlanArtifact) -> list[HeldCh
 def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], list[HeldChange]]:
     """Return the rejected writes that later plans must not repeat, and the doubted renames, which forbid nothing.
 
-    To reject a doubted rename is to say that its row must be matched by key. The writes that waited only for such a
-    rename may then well be right, so they are listed with it. A rejected delete is always forbidden. The result of
-    :func:`list_rejected_unlinks` is in neither list.
+    Rejecting a doubted rename means that its row must be matched by key. The writes that waited only for such a
+    rename may still be correct, so they are listed with the rename. A rejected delete is always forbidden. The result
+    of :func:`list_rejected_unlinks` is in neither list.
     """
     unlinks = {(change.approval.run_id, change.target) for change in list_rejected_unlinks(rejected)}
     runs_with_doubted_renames = {change.approval.run_id for change in rejected if change.is_doubted_rename}
@@ -267,10 +273,11 @@ def split_rejections(rejected: Sequence[HeldItem]) -> tuple[list[HeldChange], li
 
 
 def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
-    """Return the updates that were in a rejected request only because they give up a link to what it deletes.
+    """Return the updates that were in a rejected request only because they unlink an object that it deletes.
 
-    The rejection of the delete keeps that link. Their other values would have been applied without anybody's decision,
-    and so would the writes that only waited for them, such as a new port of the same LAG. These are included.
+    The rejection of the delete keeps that link. The other values of these updates would have been applied without
+    anybody's decision, and so would the writes that only waited for them, such as a new port of the same LAG. The
+    result includes those writes.
     """
     deletes = {(item.approval.run_id, item.recorded_target): item.change for item in rejected if item.change.cascade}
     needed_by_deletes = {(run_id, target) for (run_id, _), delete in deletes.items() for target in delete.needs}
@@ -289,7 +296,7 @@ def list_rejected_unlinks(rejected: Sequence[HeldItem]) -> list[HeldChange]:
 
 
 def _list_indirect_rejections(rejected: Sequence[HeldItem], unlinks: Sequence[HeldChange]) -> list[HeldChange]:
-    """Return the writes that need some ``unlinks``, and need nothing else that a person has decided about."""
+    """Return the writes that depend on ``unlinks``, but not on any other change that a person has decided about."""
     unlink_keys = {(item.approval.run_id, item.recorded_target) for item in unlinks}
     writes = {}
     decided: list[tuple[str, TargetId]] = []
@@ -317,7 +324,7 @@ def _is_rejected_for_itself(update: HeldChange, deleted_ids: Set[str]) -> bool:
         return False
     if update.hold.cause != "mass_delete":
         return True
-    # To delete a tag can empty most lists of tags. That loss is the unlink itself.
+    # Deleting a tag can empty most lists of tags. That mass loss is only the result of the unlink.
     for hold in holds:
         is_lost = hold.kind == update.change.kind and hold.field in line.differences
         if is_lost and deleted_ids.isdisjoint(line.peer_ids.get(hold.field or "", ())):
@@ -327,19 +334,19 @@ def _is_rejected_for_itself(update: HeldChange, deleted_ids: Set[str]) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class HeldClaim:
-    """A claim that waits for a decision in its own right or was rejected, although nothing is written to its object."""
+    """A claim that is waiting for a decision or was rejected, although the plan writes nothing to its object."""
 
     change: Change
     approval: Approval
 
     @property
     def target(self) -> TargetId:
-        """The key by which plans name the change. It follows a node that a revert has created again."""
+        """The id by which new plans refer to the change. If a revert recreated the node, this is the new node id."""
         return self.change.target
 
     @property
     def recorded_target(self) -> TargetId:
-        """The key by which its own plan, and so a decision or a withdrawal, names the change."""
+        """The id of the change in its original plan. Decisions and withdrawals use this id."""
         return self.change.claim.node if self.change.claim else self.target
 
     @property
@@ -354,7 +361,7 @@ class HeldClaim:
 
     @property
     def hold(self) -> Hold | None:
-        """The hold of its request that doubts its loss, if there is one."""
+        """The hold in the request that applies to this claim's loss, if any."""
         for hold in self.approval.request.holds:
             if hold.cause == "source_changed" and self.change.starts_grace_period:
                 return hold
@@ -371,8 +378,8 @@ HeldItem = HeldChange | HeldClaim
 def list_standalone_claims(changes: Sequence[Change]) -> list[Change]:
     """Return the claims of a held plan that need a decision of their own.
 
-    These are the forced claims and the held losses on objects that it does not write. If it neither writes nor forces,
-    they are all claims.
+    These are the forced claims and the held losses on objects that the plan does not write. If the plan neither writes
+    nor forces, all of its claims are returned.
     """
     if not writes_or_forces(changes):
         return list(changes)
@@ -386,12 +393,12 @@ def list_held_claims(approval: Approval, artifact: PlanArtifact) -> list[HeldCla
 
 @dataclass(frozen=True, slots=True)
 class RejectedMatch:
-    """A row that a rejected plan has matched by a reassigned id. It describes the object that had its key instead.
+    """A row that a rejected plan matched by a reassigned id. The row really describes the object that had its key.
 
     Attributes:
         identity: The key that the row had in that plan.
-        target: What the plan took it for.
-        rename: The doubted rename that was rejected. That is ``target``, or a change which it needed.
+        target: The object to which the plan matched the row.
+        rename: The doubted rename that was rejected. That is ``target``, or a change that ``target`` depended on.
     """
 
     kind: str
@@ -403,7 +410,7 @@ class RejectedMatch:
 
 
 def list_rejected_matches(artifact: PlanArtifact, renames: Collection[TargetId]) -> list[RejectedMatch]:
-    """Return the rows of some doubted renames in a plan, and those of the changes that need them."""
+    """Return the rows of the given doubted renames, and the rows of the changes that depend on those renames."""
     changes = artifact.content.changes
     needed_renames = find_dependents(changes, renames) | {target: target for target in renames}
     matches = []
@@ -418,7 +425,10 @@ def list_rejected_matches(artifact: PlanArtifact, renames: Collection[TargetId])
 
 
 def describe_as_request(artifact: PlanArtifact, source: str, policy: Policy) -> ApprovalRequested:
-    """Describe a proposed plan as a request. Any committer may lift its rejection, which only leads to a new one."""
+    """Describe a proposed plan as a request.
+
+    Any committer may lift the plan's rejection, because doing so only leads to a new proposal.
+    """
     manifest = artifact.manifest
     return ApprovalRequested(
         plan_checksum=manifest.plan_checksum,

@@ -1,10 +1,15 @@
-"""The comparison of two policies, for the audit report and for the rules that a branch inherits (ADR 0051).
+"""Compare two policies, and find the settings in which one policy is weaker than the other (ADR 0051).
 
-Say ``main`` needs an approval for deletes, and ``staging`` for changes of more than 10 objects. ``staging`` then lets a
-single delete pass that ``main`` would hold, so its ``require_approval`` is *weaker*. That of ``main`` is weaker too,
-because it lets 11 updates pass. A setting is weaker unless it is certain to stop every plan that the other stops.
+A policy is the set of rules for one Infrahub branch, such as its approval rules. The comparison is used in the audit
+report, and when a branch inherits the policy of the default branch.
 
-The precedence is no control: it decides between sources, and no order of them is stricter than another.
+A setting is *weaker* if it might allow a plan that the other policy would stop. Suppose that ``main`` requires approval
+for deletes, and ``staging`` requires approval for changes to more than 10 objects. ``staging`` is weaker because it
+allows a single delete without approval. ``main`` is weaker in a different way, because it allows 11 updates without
+approval.
+
+The ``precedence`` setting is not compared. That setting only decides which source wins a conflict, so it cannot make a
+policy stricter or weaker.
 """
 
 from __future__ import annotations
@@ -29,7 +34,7 @@ def list_weaker_settings(
     Args:
         policy: The policy to judge.
         reference: The policy that it should match.
-        source: Judge only the plans of this source. By default, those of any source count.
+        source: Judge only the plans of this source. By default, the plans of any source count.
         node_kinds: Names that are known to be kinds of nodes. Any other name in a scope may be a generic.
     """
     weaker = set()
@@ -59,9 +64,9 @@ def list_weaker_settings(
 
 
 def inherit_policy(base: PolicyChanged, former: PolicyChanged | None) -> PolicyChanged:
-    """Return the policy of a branch without an entry, given that of the default branch.
+    """Return the policy of a branch that has no settings entry. ``base`` is the default branch's policy.
 
-    ``former`` is what a worker last declared for the branch, if any has. Its stricter settings remain, because only an
+    ``former`` is what a worker last declared for the branch, if anything. Its stricter settings remain, because only an
     explicit setting lifts a control.
     """
     inherited = base.model_copy(update={"deliver": "direct", "set_by": "default_branch"})

@@ -1,7 +1,8 @@
-"""The state of a plan that is delivered through a branch and a Proposed Change (ADR 0042).
+"""Track a plan that is applied to a separate Infrahub branch and reviewed as a Proposed Change (ADR 0042).
 
-Such a run is recorded twice, under one id. The default branch's log has its commit, its decisions and the steps of the
-delivery. The log of its own branch has its writes.
+The ledger keeps one event log for each branch, so such a run appears in two logs under the same run id. The log of the
+default branch records the commit, any approvals or rejections, and the progress of the Proposed Change. The log of the
+separate branch records the writes.
 """
 
 from __future__ import annotations
@@ -36,14 +37,15 @@ def get_branch_name(run_id: str) -> str:
 
 
 def describe_branch(run_id: str) -> str:
-    """Return the description of that branch, which tells it from one of the same name that somebody else made."""
+    """Return the description of a run's branch, which distinguishes it from somebody else's branch of the same name."""
     return f"Created by apply-ledger for run {run_id}"
 
 
 def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalRequested | None) -> bool:
-    """Return whether a plan needs a Proposed Change where those are asked for. ``approved`` is its approved request.
+    """Return whether a plan needs a Proposed Change, assuming that its policy asks for Proposed Changes.
 
-    A plan without writes has nothing to show there, and a branch cannot contain branch-agnostic writes.
+    ``approved`` is the plan's approved request. A plan without writes has nothing to review, and a branch cannot
+    contain branch-agnostic writes.
     """
     if approved is not None and bypasses_proposal(approved.holds):
         return False
@@ -53,7 +55,7 @@ def must_be_proposed(operations: Iterable[PlannedOperation], approved: ApprovalR
 def collect_claimed_nodes(plan: PlanArtifact) -> set[str]:
     """Return the targets that a plan updates, claims or links to. No other source may delete these afterwards.
 
-    What it only enriches is not among them.
+    Objects that the plan only enriches are not included.
     """
     enriched = {change.node for change in plan.claims or () if change.claim is not None and change.claim.update_only}
     targets: set[str] = {operation.target for operation in plan.operations if operation.action == "update"}
@@ -70,18 +72,25 @@ class Proposal(View):
     run_id: str
     source: str
     server_url: str
-    address: str | None = Field(default=None, description="Where that server is now, which differs after a move.")
+    address: str | None = Field(
+        default=None,
+        description="The current URL of the Infrahub server. It differs from `server_url` if the server has moved.",
+    )
     branch: str
     base: str = Field(description="The name of the default branch.")
     state: Literal["preparing", "open", "closing", "merged", "rejected", "withdrawn"] = Field(
         default="preparing",
-        description="It is `preparing` until the run on its branch is complete, and `closing` until Infrahub confirms "
-        "a withdrawal. `rejected` means that a person closed it.",
+        description="The state of the Proposed Change. `preparing` means that the run has not finished "
+        "writing to its branch. `closing` means that apply-ledger is withdrawing the Proposed "
+        "Change, and Infrahub has not confirmed yet. `rejected` means that a person closed the "
+        "Proposed Change.",
     )
     id: str | None = Field(default=None, description="Infrahub's ID of the Proposed Change, once it is open.")
     started_at: datetime = Field(description="When the latest attempt to deliver the run began.")
     opened_at: datetime | None = None
-    ended_at: datetime | None = Field(default=None, description="When the ledger learned that it was merged or closed.")
+    ended_at: datetime | None = Field(
+        default=None, description="When the ledger learned that the Proposed Change was merged or closed."
+    )
     withdrawal: ProposalWithdrawn | None = None
     is_branch_removed: bool = False
 
@@ -93,25 +102,29 @@ class Proposal(View):
 
     @property
     def label(self) -> str:
-        """The state as people are shown it."""
+        """The state as displayed to users."""
         return "superseded" if self.state == "withdrawn" else self.state
 
     @property
     def is_open(self) -> bool:
-        """Whether a person can still merge it, as far as the ledger knows."""
+        """Whether a person can still merge the proposal, as far as the ledger knows."""
         return self.state in ("open", "closing")
 
     def is_replaced(self, others: Iterable[Proposal]) -> bool:
-        """Return whether it was never opened, and its source has since begun to deliver another run."""
+        """Return whether the proposal was never opened, and its source has since begun to deliver another run."""
         starts = (other.started_at for other in others if other.source == self.source)
         return self.state == "preparing" and any(start > self.started_at for start in starts)
 
 
 class Backlog(View):
-    """What is ahead of a source's new changes, and how many of those wait for a later pass."""
+    """The proposal or run that a source's new changes are waiting for, and the number of postponed changes."""
 
-    proposal: Proposal | None = Field(default=None, description="The open proposal, unless the plan closes it.")
-    approved_run: str | None = Field(default=None, description="An approved run that is the next to be proposed.")
+    proposal: Proposal | None = Field(
+        default=None, description="The source's open Proposed Change, unless the new plan closes it."
+    )
+    approved_run: str | None = Field(
+        default=None, description="The approved run that is next in line to open a Proposed Change."
+    )
     postponed: int = 0
 
 

@@ -1,6 +1,9 @@
-"""Writes that have failed or did not stay, and when a pass tries them again (ADR 0033).
+"""Decide when a sync retries an unsuccessful write (ADR 0033).
 
-The ledger's projections have everything that this needs, so nothing is stored for it.
+A write can be unsuccessful in two ways. A *failed* write ended its run with an error. An *unstable* write succeeds, but
+later syncs keep finding that the same value has to be written again.
+
+Both types of write can be found in the ledger's existing summary tables, so retries need no additional storage.
 """
 
 from __future__ import annotations
@@ -12,7 +15,10 @@ from typing import Any
 from ledger.plan.model import PlannedOperation
 
 MIN_REPEATS = 3
-"""The number of equal writes that shows that a value does not stay. Two are normal: one may undo a manual edit."""
+"""The number of identical writes after which a value counts as unstable.
+
+Two writes are normal, because the second write may undo a manual edit.
+"""
 
 MIN_BACKOFF = timedelta(minutes=5)
 MAX_BACKOFF = timedelta(hours=6)
@@ -63,7 +69,7 @@ class FailedWrite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UnstableWrite:
-    """A value or an object that the source has written at least ``MIN_REPEATS`` times, because it did not stay.
+    """A value or an object that does not persist, so that the source has written it ``MIN_REPEATS`` times or more.
 
     Attributes:
         target: The node id, or the id of the create.
@@ -78,11 +84,11 @@ class UnstableWrite:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RetryPolicy:
-    """Which of those writes a plan skips. By default, it tries them all again.
+    """The rules for skipping failed and unstable writes. By default, a plan retries all of these writes.
 
     Attributes:
-        skip_after: Skip what was attempted after this position in the log.
-        backs_off: Skip what is not due yet.
+        skip_after: Skip the writes that were attempted after this position in the log.
+        backs_off: Skip the writes whose retry is not due yet.
         only_relinks: Skip all other changes too, and only restore the links that a failed run has removed.
     """
 
@@ -95,10 +101,10 @@ class RetryPolicy:
         if self.skip_after is not None and attempts.position > self.skip_after:
             return True
         elapsed = now - attempts.planned_at
-        # A plan that claims to be from the future must not keep a write out.
+        # A plan with a timestamp in the future must not delay a retry.
         return self.backs_off and timedelta() <= elapsed < attempts.backoff
 
 
 def build_repeat_key(kind: str, field: str | None) -> str:
-    """Return the ``Problem.key`` of a field whose values do not stay, or of a kind whose objects do not."""
+    """Return the ``Problem.key`` for unstable writes to a field or, if ``field`` is None, for unstable creates."""
     return f"not_staying:{kind}:{field or ''}"

@@ -1,6 +1,7 @@
-"""The model of a run, which the CLI, the HTTP API, the dashboard and the writer share.
+"""Define the model of a run, which is the execution of one committed plan.
 
-:mod:`ledger.lifecycle.run_fold` computes it from events. It is also the row of the table ``ledger.run``.
+The CLI, the HTTP API, the dashboard and the writer all use this model. :mod:`ledger.lifecycle.run_fold` computes the
+model from the run's events. The result is stored as a row of the table ``ledger.run``.
 """
 
 from __future__ import annotations
@@ -41,13 +42,13 @@ OUTCOME_BY_EFFECT: dict[Effect, OutcomeName] = {"seen": "applied", "not_seen": "
 
 
 def label_outcome(outcome: str) -> str:
-    """Return the words for an outcome that people are shown."""
+    """Return the display text for an outcome."""
     labels = {"unknown": "in doubt", "skipped": "left alone"}
     return labels.get(outcome, outcome.replace("_", " "))
 
 
 def label_status(status: str) -> str:
-    """Return the words that people are shown for the status of a run or of its proposal."""
+    """Return the display text for the status of a run or of its proposal."""
     labels = {"deferred": "held behind a proposal", "withdrawn": "proposal superseded"}
     return labels.get(status, status)
 
@@ -63,18 +64,27 @@ class Attempt(View):
     """The outcome of one attempt at an operation."""
 
     attempt: int
-    outcome: OutcomeName = Field(description="As recorded in the log.")
+    outcome: OutcomeName = Field(description="The outcome as originally recorded in the ledger.")
     position: Position
     error: str | None = None
-    refused: bool = Field(default=False, description="Whether Infrahub refused the write, which proves nothing.")
+    refused: bool = Field(
+        default=False,
+        description="Whether Infrahub refused the write. A refusal does not prove that nothing was written.",
+    )
     effect: Effect | None = Field(
-        default=None, exclude_if=lambda effect: effect is None, description="What the check of an `unknown` has found."
+        default=None,
+        exclude_if=lambda effect: effect is None,
+        description="Whether a later check found the write in Infrahub. Set only if the outcome is `unknown`.",
     )
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def checked_outcome(self) -> OutcomeName:
-        """The outcome to display. It is `applied` if a check saw the effect, and `failed` if it saw none."""
+        """The outcome to display.
+
+        An unknown outcome becomes `applied` if a later check found the write in Infrahub, and `failed` if the check
+        found no effect.
+        """
         return OUTCOME_BY_EFFECT[self.effect] if self.effect else self.outcome
 
 
@@ -88,17 +98,17 @@ class OperationAttempts(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def outcome(self) -> OutcomeName:
-        """The outcome over all attempts. One whose effect was seen counts as applied, and one without as failed."""
+        """The combined outcome of all attempts, including the results of any later checks in Infrahub."""
         return _combine({attempt.checked_outcome for attempt in self.attempts})
 
     @property
     def proven_outcome(self) -> OutcomeName:
-        """The outcome by the responses alone, which no check changes (G5, G6)."""
+        """The outcome according to Infrahub's responses alone. Later checks do not change this outcome (G5, G6)."""
         return _combine({attempt.outcome for attempt in self.attempts})
 
     @property
     def effect(self) -> Effect | None:
-        """What the checks say about the operation. None if it needs none, or if one is pending."""
+        """The result of checking the operation in Infrahub. None if no check is needed, or if a check is pending."""
         if self.proven_outcome != "unknown":
             return None
         effects = {attempt.effect for attempt in self.attempts if attempt.outcome == "unknown"}
@@ -161,7 +171,7 @@ class RunStep(View):
 
     @property
     def label(self) -> str:
-        """The name as people are shown it."""
+        """The name as displayed to users."""
         if self.kind == EventKind.PROPOSAL_WITHDRAWN:
             return "closing"
         if self.kind == EventKind.REJECTION_WITHDRAWN:
@@ -245,7 +255,10 @@ class Run(View):
     binding_id: int = 0
     url: str = ""
     branch: str = ""
-    commit: PlanCommit | None = Field(default=None, description="Null if it is invalid. The writer then refuses it.")
+    commit: PlanCommit | None = Field(
+        default=None,
+        description="The commit event. Null if the event is invalid, in which case the writer refuses the run.",
+    )
     source: str = ""
     actor: str = Field(default="", description="The name of `committer`.")
     reason: str = ""
@@ -263,16 +276,26 @@ class Run(View):
     skipped: int = 0
     created: int = Field(default=0, description="The number of objects that the run has created.")
     updated: int = 0
-    deleted: int = Field(default=0, description="The number of objects that it has deleted, cascades included.")
+    deleted: int = Field(default=0, description="The number of objects that the run has deleted, cascades included.")
     started_at: Timestamp | None = None
     started_position: Position | None = None
-    resumed_from: int = Field(default=0, description="The ordinal at which the latest start or resumption began.")
+    resumed_from: int = Field(
+        default=0, description="The index of the operation at which the run last started or resumed."
+    )
     last_outcome_at: Timestamp | None = None
     ending: Ending | None = None
-    freshness: Freshness | None = Field(default=None, description="The mode and result of the latest freshness check.")
+    freshness: Freshness | None = Field(
+        default=None,
+        description="The mode and result of the latest check that the plan still matches the data in Infrahub.",
+    )
     approval: Approval | None = None
-    planned_changes: PlannedChanges | None = Field(default=None, description="Set if it has asked for a decision.")
-    proposal: Proposal | None = Field(default=None, description="Set if its writes go to a branch of its own.")
+    planned_changes: PlannedChanges | None = Field(
+        default=None, description="A summary of the plan's changes. Set only if the run has requested approval."
+    )
+    proposal: Proposal | None = Field(
+        default=None,
+        description="The run's branch and Proposed Change. Set only if the run writes to a branch of its own.",
+    )
     failure: Failure | None = None
     attempts: list[OperationAttempts] = Field(default=[], description="The operations whose first attempt failed.")
     timeline: list[RunStep] = Field(default=[], description="The lifecycle events, oldest first.")
@@ -282,30 +305,45 @@ class Run(View):
 
     # What is not in the log, or too large to store. These fields are filled in when the run is read.
 
-    command_state: Literal["open", "done", "refused"] = Field(default="open", description="Of the commit command.")
-    open_commands: list[OpenCommand] = Field(default=[], description="Queued or being executed.")
+    command_state: Literal["open", "done", "refused"] = Field(
+        default="open", description="The state of the run's commit command."
+    )
+    open_commands: list[OpenCommand] = Field(
+        default=[], description="The run's commands that are queued or being executed."
+    )
     writer: ActiveWriter | None = None
     in_flight: InFlightView | None = None
     served: bool = Field(default=False, description="Whether a worker serves the destination.")
     freeze: Freeze | None = Field(
-        default=None, exclude_if=lambda value: value is None, description="The freeze that it waits for."
+        default=None, exclude_if=lambda value: value is None, description="The change freeze that is blocking the run."
     )
     branch_binding_id: int | None = Field(
-        default=None, description="The binding of its proposal's branch. The counts and attempts are from there."
+        default=None,
+        description="The binding ID of the branch that was created for the run's Proposed Change. The run's "
+        "counts and attempts come from that branch.",
     )
     plan_stored: bool = Field(default=False, description="Whether a writer has verified and stored the plan.")
     is_replaced: bool = Field(
         default=False,
-        description="Whether it has ended early and need not be resumed, because a later run or pass of its source has"
-        " succeeded.",
+        description="Whether the run ended early but does not need to be resumed, because a later run or "
+        "sync of the same source has succeeded.",
     )
-    replaced_by: str | None = Field(default=None, description="That later run. Null if the pass had nothing to commit.")
+    replaced_by: str | None = Field(
+        default=None, description="The later run that replaced this run. Null if the later sync had nothing to commit."
+    )
     successor: str | None = Field(
-        default=None, description="If the run is superseded, the run that now stands for it. Null in a list."
+        default=None,
+        description="The run that has taken this run's place, if this run is superseded. Always null when "
+        "runs are listed.",
     )
-    applied_operations: list[str] | None = Field(default=None, description="Their IDs, in order. Null in a list.")
+    applied_operations: list[str] | None = Field(
+        default=None, description="The IDs of the applied operations, in order. Always null when runs are listed."
+    )
     skipped_delete_operations: list[str] | None = None
-    review_url: str | None = Field(default=None, description="The review that the run waits for. Null over HTTP.")
+    review_url: str | None = Field(
+        default=None,
+        description="The URL of the review page, if the run is waiting for approval. Always null in the HTTP API.",
+    )
     already_finished: bool = Field(default=False, exclude=True)
     """Whether the run had ended before the call that waited for it."""
 
@@ -335,7 +373,7 @@ class Run(View):
 
     @property
     def is_empty(self) -> bool:
-        """Whether it was applied without a write, as when it only records claims. Lists for people omit it."""
+        """Whether the run was applied without a write, for example to record claims. Lists for users omit such runs."""
         return self.status is RunState.APPLIED and not self.applied
 
     @property
@@ -413,7 +451,7 @@ class Run(View):
 
     @property
     def outcome_binding_id(self) -> int:
-        """The binding whose log has the outcomes: that of the proposal's branch, or else the run's own."""
+        """The binding whose log has the outcomes. This is the proposal's branch, if any, or else the run's binding."""
         return self.branch_binding_id or self.binding_id
 
     @property
@@ -484,13 +522,16 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def approver(self) -> Principal | None:
-        """The person who approved it under an approval rule."""
+        """The person who approved the run under an approval rule."""
         return self.approval.approver if self.approval else None
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def releaser(self) -> Principal | None:
-        """Who accepted it, if only a guard held it. This is no approval."""
+        """The person who accepted the run, if only a built-in safety check held it.
+
+        This does not count as an approval.
+        """
         return self.approval.releaser if self.approval else None
 
     @computed_field  # type: ignore[prop-decorator]
@@ -527,13 +568,13 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def failed(self) -> int:
-        """The number of operations that are proven to have written nothing, or of which a check saw no effect."""
+        """The number of operations that are proven to have written nothing, or whose effect a check did not find."""
         return sum(operation.outcome == "failed" for operation in self.attempts)
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def unknown(self) -> int:
-        """The number of operations that are in doubt: their check is pending, or could not tell."""
+        """The number of operations whose result is unknown, because their check is pending or was inconclusive."""
         return sum(operation.outcome == "unknown" for operation in self.attempts)
 
     @computed_field  # type: ignore[prop-decorator]
@@ -545,7 +586,7 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def skipped_delete_count(self) -> int:
-        """Equal to `skipped`. Only a recorded delete is ever skipped."""
+        """Equal to `skipped`. The only skipped operations are deletes that the plan merely reports."""
         return self.skipped
 
     # Problems
@@ -559,13 +600,13 @@ class Run(View):
     @computed_field  # type: ignore[prop-decorator]
     @property
     def failed_operation_wrote(self) -> Literal[False] | None:
-        """False if it is proven to have written nothing. Null if that is unknown or nothing failed."""
+        """False if the failed operation is proven to have written nothing. Otherwise null."""
         return False if self.unsettled and self.unsettled[-1].proven_outcome == "failed" else None
 
     @computed_field  # type: ignore[prop-decorator]
     @property
     def may_have_partially_written(self) -> bool:
-        """Whether the operation that stopped the run may have written, by its response alone."""
+        """Whether the operation that stopped the run may have written data, judging only by Infrahub's response."""
         return self.failed_operation is not None and self.failed_operation_wrote is not False
 
     @computed_field  # type: ignore[prop-decorator]
@@ -577,7 +618,7 @@ class Run(View):
 
     @property
     def truncation(self) -> Truncation | None:
-        """The total number of findings and the digest of their full list, if ``findings`` has only the first."""
+        """The total number of findings and the digest of their full list, if ``findings`` is truncated."""
         record = self.ending.body.get("truncation") if self.ending else None
         return Truncation.model_validate(record) if record else None
 

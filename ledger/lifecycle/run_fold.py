@@ -1,7 +1,9 @@
-"""The rules by which events change a run.
+"""Compute the state of a run by applying the run's events in order.
 
-Two others derive a run's state from its events, and must agree with these rules. The database does so to refuse a
-command, as in ``check_run_accepts`` in ``sql/schema.sql``. ``verify`` does so to check the log independently.
+Two other components also derive a run's state from events, and must agree with the rules in this module:
+
+- The database uses the state to refuse invalid commands. See ``check_run_accepts`` in ``sql/schema.sql``.
+- The ``verify`` command derives the state separately, so that its check of the event log is independent.
 """
 
 from __future__ import annotations
@@ -55,9 +57,9 @@ _MAX_PLANNED = 2**31 - 1
 def apply_event(run: Run, loaded: LoadedEvent) -> Run:
     """Return a run after its next event. An event that the run already includes has no effect (G9).
 
-    The events come from the log, where ``ledger.append`` in ``sql/schema.sql`` has put the writer's. ``fold_runs`` in
-    ``ledger/projections/run_tables.py`` calls this for each one, and saves the result in the table ``ledger.run``. That
-    row is the run's summary, which ``runs show``, the API and the dashboard read.
+    The events come from the log, where ``ledger.append`` in ``sql/schema.sql`` has stored the writer's events.
+    ``fold_runs`` in ``ledger/projections/run_tables.py`` calls this for each event, and saves the result in the table
+    ``ledger.run``. That row is the run's summary, which ``runs show``, the API and the dashboard read.
 
     Only ``created``, ``updated``, ``deleted``, ``planned_changes`` and ``reverts`` need the plan.
     """
@@ -114,7 +116,7 @@ def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
 
 
 def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
-    """Record an attempt, unless it succeeded at once. The size of a run then does not depend on that of its plan."""
+    """Record an attempt, unless it succeeded at once. This keeps a run's row small, even for a large plan."""
     failure = build_failure(body) if isinstance(body, OperationFailed | OperationUnknown) else None
     if failure is None and event.attempt == 1:
         return {}
@@ -128,7 +130,7 @@ def _add_attempt(run: Run, event: StoredEvent, body: OutcomeBody) -> Changes:
             "refused": isinstance(body, OperationUnknown) and body.rejected,
         }
     )
-    # The operation moves to the end, because Run takes the last unsettled one for the one that stopped it.
+    # The operation moves to the end, because Run assumes that the last unsettled operation stopped the run.
     operations = {operation.operation_id: operation for operation in run.attempts}
     earlier = operations.pop(str(event.operation_id), None)
     operation = OperationAttempts(
@@ -154,7 +156,7 @@ def _add_effect(run: Run, event: StoredEvent, body: WriteObserved) -> Changes:
         for attempt in operation.attempts
     ]
     changes: Changes = {"attempts": [*earlier, operation.model_copy(update={"attempts": attempts})]}
-    if run.failure is not None and event.attempt == attempts[-1].attempt:  # The failure is that of the last attempt.
+    if run.failure is not None and event.attempt == attempts[-1].attempt:  # Only the last attempt sets the failure.
         message = f"{run.failure.message} {body.describe()}"
         changes["failure"] = run.failure.model_copy(update={"message": message})
     return changes

@@ -1,10 +1,14 @@
-"""Scopes: the kinds that a source may write (ADR 0051).
+"""Check a plan against its source's scope, which lists the object types that the source may write (ADR 0051).
 
-Suppose that source ``racks`` has the scope ``["LocationRack"]``. It may create a rack and put it into a site, because
-the site of a rack is a field of the rack. It may not list the devices of that rack, because that sets the location of
-each device. Nor may it delete a rack whose cascade has another kind, or claim a device without writing to it.
+Suppose that the source ``racks`` has the scope ``["LocationRack"]``:
 
-This module takes a plan at its word. The writer also asks the destination, in ``admission/scope.py``.
+- The source may create a rack and assign the rack to a site, because the site is a field of the rack.
+- The source may not add devices to a rack, because doing so sets the location of each device.
+- The source may not delete a rack if the delete would also remove objects outside the scope.
+- The source may not claim ownership of a device, even if the plan writes nothing to the device.
+
+This module trusts the information in the plan. The writer also checks the plan against the live data in Infrahub, in
+``admission/scope.py``.
 """
 
 from __future__ import annotations
@@ -60,7 +64,10 @@ _CORE_DATA_KINDS = frozenset(
         *DERIVED_KINDS,
     }
 )
-"""The kinds of Infrahub 1.12 that are not administrative. Listing these protects the kinds of later versions too."""
+"""The kinds of Infrahub 1.12 that are not administrative.
+
+Core kinds that later versions add are not in this list, and are therefore protected by default.
+"""
 
 
 def is_administrative(kind: str, schema: DestinationSchema) -> bool:
@@ -86,7 +93,7 @@ class Scope:
 
     Attributes:
         entries: The kinds, generics and patterns in its scope. None if the destination does not list the source.
-        forbidden: The node kinds that it may not write.
+        forbidden: The node kinds that the source may not write.
     """
 
     def __init__(
@@ -106,10 +113,10 @@ class Scope:
         self._list_component_kinds = cache(lambda kind: schema.find_component_kinds([kind]))
 
     def check(self, changes: Iterable[Change]) -> list[Finding]:
-        """Return a finding for each forbidden kind that some changes affect. They need not be valid."""
+        """Return a finding for each forbidden kind that some changes affect. The changes may be invalid."""
         if self.entries is None and self._is_required:
             error = OutOfScopeError(
-                f"The destination accepts only sources with a scope, and '{self.source}' has none.",
+                f"The destination accepts only sources with a scope, but no scope is set for '{self.source}'.",
                 checked="the source of the plan",
                 expected="a source that has a scope (require_scope)",
                 found=self.source,
@@ -162,7 +169,8 @@ class Scope:
         forbidden = self.find_forbidden_peers(kind, field)
         if not forbidden or (change.action == "update" and field not in change.observed):
             return
-        # A list of peers also has those that stay. One that replaces another of its kind is left to the writer.
+        # A list of peers also contains the unchanged peers. If a peer is replaced by another peer of the same kind,
+        # only the writer's check detects the change.
         before = Counter(peer["peer_kind"] for peer in list_peers(change.observed.get(field)) if is_reference(peer))
         after = Counter(peer_kind for peer_kind, _ in reference.typed_peers)
         for peer_kind in forbidden:
@@ -195,7 +203,11 @@ class Scope:
         return peers
 
     def _build_finding(self, use: KindUse) -> Finding:
-        note = " That kind is administrative." if is_administrative(use.kind, self.schema) else ""
+        note = (
+            " That kind is administrative: it controls Infrahub itself."
+            if is_administrative(use.kind, self.schema)
+            else ""
+        )
         if self.entries is None:
             expected = "no administrative kinds"
             edit = f'add "{self.source}" = ["*", "{use.kind}"]'
@@ -207,7 +219,7 @@ class Scope:
             checked=f"the scope of source {self.source}",
             expected=expected,
             found=use.kind,
-            next_action=_advise(f"take that out of the source, or {edit}"),
+            next_action=_advise(f"remove that change from the source, or {edit}"),
         )
         return error.findings[0]
 
@@ -215,10 +227,13 @@ class Scope:
 def check_committer(
     principal: Principal, source: str, *, token_sources: Sequence[str] | None, require_authentication: bool
 ) -> Sequence[Finding]:
-    """Return a finding if somebody may not commit for a source. ``token_sources`` is None if they are not bound."""
+    """Return a finding if somebody may not commit for a source.
+
+    ``token_sources`` is None if the committer is not restricted to certain sources.
+    """
     if require_authentication and not principal.is_proven:
         return OutOfScopeError(
-            f"The destination accepts only authenticated commits, and this one is by {principal}.",
+            f"The destination accepts only authenticated commits, but this commit was made by {principal}.",
             checked="the committer",
             expected="a proven name (require_authentication)",
             found=str(principal),
@@ -243,7 +258,7 @@ def list_unknown_entries(entries: Iterable[str], schema: DestinationSchema) -> l
 
 
 def needs_scope(claim: ClaimChange) -> bool:
-    """Return False for a mere release, so that a source can let go of a kind that has left its scope."""
+    """Return False for a claim that only releases an object, so that a source can release kinds outside its scope."""
     return claim.claim is not None or claim.restore is not None or bool(claim.forced or claim.agreed or claim.found)
 
 
@@ -254,7 +269,7 @@ def _expand_entry(entry: str, schema: DestinationSchema) -> set[str]:
         kinds = set(schema.concrete_kinds(entry))
         if is_administrative(entry, schema):
             return kinds
-    # Whoever writes "Core*" or "CoreGroup" has not thought of the groups of accounts.
+    # A broad entry such as "Core*" or "CoreGroup" must not allow administrative kinds, such as account groups.
     return {kind for kind in kinds if not is_administrative(kind, schema)}
 
 

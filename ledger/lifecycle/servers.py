@@ -1,11 +1,15 @@
-"""Which server a log is about, and how often that has changed (ADR 0047).
+"""Track which Infrahub server an event log describes, and count the server's replacements and restores (ADR 0047).
 
-A *change* is another server at the address, or a restore. Suppose that a log has identified server A, then a restore of
-A, and then server B. It has two changes, and plans that know of fewer are refused. B is *unaccepted* until a plan for
-it is approved or has started. If A answers again before that, the address was only misdirected, and the second change
-no longer counts.
+A *server change* means that a different server answers at the same address, or that the server was restored from a
+backup. Suppose that the log records server A, then a restore of server A, and then server B. The log now contains two
+server changes. Each plan records how many server changes were known during planning. In this example, the writer
+refuses a plan that records fewer than two.
 
-An accepted loss of events is a change too, because the log then no longer describes the server either (ADR 0053).
+Server B is *unaccepted* until a plan for server B is approved or starts to run. If server A answers again in the
+meantime, the address is assumed to have pointed to server B by mistake. The second server change then no longer counts.
+
+The ledger itself can lose events, for example in a database failover. The log then no longer matches the server. Once
+an operator accepts the loss, the loss also counts as a server change (ADR 0053).
 """
 
 from __future__ import annotations
@@ -20,7 +24,7 @@ class ServerChange:
 
     Attributes:
         reason: A clause that completes "The plan is held, because ...".
-        position, recorded_at: Those of its event. None if it is not recorded yet.
+        position, recorded_at: The position and time of the change's event. None if the change is not recorded yet.
         replaced_id: The server before a replacement, for as long as the new one is unaccepted.
     """
 
@@ -35,7 +39,7 @@ class ServerHistory:
     """The ``server.identified`` and ``loss.accepted`` events of one log.
 
     Attributes:
-        deployment_id: That of the present server, if it is known.
+        deployment_id: The deployment id of the current server, if known.
         url, position: The address and the position of the last ``server.identified``.
     """
 
@@ -52,7 +56,7 @@ class ServerHistory:
     def with_server(
         self, deployment_id: str | None, position: int | None = None, recorded_at: datetime | None = None
     ) -> ServerHistory:
-        """Return the history after a server has answered. One that tells no id counts as the known one."""
+        """Return the history after a server has answered. A server without an id counts as the known server."""
         if deployment_id in (None, self.deployment_id):
             return self
         changes = self.changes
@@ -64,7 +68,10 @@ class ServerHistory:
         return replace(self, deployment_id=deployment_id, changes=changes)
 
     def with_loss(self, position: int, recorded_at: datetime) -> ServerHistory:
-        """Return the history after a loss of events was accepted. Unaccepted servers stay last, and can still go."""
+        """Return the history after a loss of events was accepted.
+
+        Unaccepted replacements stay at the end of the list, so that they can still be undone.
+        """
         reason = "the log has lost events, so a row that was renamed meanwhile may be created a second time"
         final = [change for change in self.changes if change.replaced_id is None]
         unaccepted = [change for change in self.changes if change.replaced_id is not None]

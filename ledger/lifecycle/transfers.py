@@ -1,17 +1,27 @@
-"""The transfers of a log, which tell what has become of a source's name.
+"""Track ownership transfers, in which one source takes over everything that another source owns.
 
-Suppose that an approver rejects a change of ``cmdb`` at position 10. At 20, ``cmdb`` is transferred to ``netbox``, and
-at 30 that is transferred to ``netbox-prod``. The *names* of the rejection are then all three, and its *successor* is
-the last. What a new source called ``cmdb`` does after 20 stays its own.
+Suppose that an approver rejects a change from the source ``cmdb``. Later, ``cmdb`` is transferred to ``netbox``, and
+then ``netbox`` is transferred to ``netbox-prod``. The rejection now applies to all three source names, because a sync
+may still run under an old name.
 
-A rejection applies to all of its names, because the old sync may run once more. Only the successor can withdraw it.
+The last source in the chain, ``netbox-prod``, is called the *successor*. The rejection ends when the successor stops
+asking for the change. The older sources cannot end the rejection in this way. If a new source reuses the name ``cmdb``
+later, the earlier transfers do not apply to the new source's changes.
 
-A transfer also moves claims, baselines, released values, grace periods and missed nodes to the new name. Confirmed
-settings and caches do not move, so the first pass reads in full and its deletes are held. The operator must update
-precedence, scopes and tokens. History keeps the name that made each write.
+A transfer moves the following records to the receiving source:
 
-A transfer is refused while a request is waiting or a proposal is open, because those plans claim objects under the old
-name and cannot be changed (G1).
+- the values that the old source supplies (claims), and the values that it has given up (released values)
+- the last synced values, which are used to detect manual edits (baselines)
+- the waiting times before objects are deleted (grace periods)
+- the list of objects whose row ids were not found in the source (missed nodes)
+
+Caches do not move, so the first sync after a transfer reads all data again. The ledger's record of the source's
+settings does not move either. The first sync therefore cannot confirm that the settings are unchanged, and its deletes
+wait for approval. The operator must update the source's name in precedence rules, scopes and API tokens. The history
+still shows each write under its original source name.
+
+A transfer is refused while a plan is waiting for approval or has an open Proposed Change. Such a plan assigns ownership
+to the old source name, and a committed plan cannot be modified (G1).
 """
 
 from __future__ import annotations
@@ -22,7 +32,10 @@ from typing import NamedTuple
 
 
 class RecordedTransfer(NamedTuple):
-    """An ``ownership.transferred`` that has a recipient. That of a merged branch has the position of the merge."""
+    """An ``ownership.transferred`` that has a recipient.
+
+    A transfer on a merged branch has the position of the merge.
+    """
 
     position: int
     source: str
@@ -40,7 +53,7 @@ class TransferHistory:
         return TransferHistory([transfer for transfer in self.transfers if transfer.position > position])
 
     def list_names(self, source: str) -> list[str]:
-        """Return the name of a source, followed by those to which it has passed in turn."""
+        """Return the name of a source, followed by the recipient of each successive transfer."""
         names = [source]
         for transfer in self.transfers:
             if transfer.source == names[-1]:
@@ -48,11 +61,11 @@ class TransferHistory:
         return names
 
     def get_successor(self, source: str) -> str:
-        """Return the last name to which a source has passed, or else its own."""
+        """Return the final recipient of a source's transfers, or the source itself if it was never transferred."""
         return self.list_names(source)[-1]
 
     def list_former_names(self, source: str) -> list[str]:
-        """Return the other names that have passed to a source, directly or not, the most recent first."""
+        """Return the sources that were transferred to a source, directly or indirectly, the most recent first."""
         names = [source]
         for transfer in reversed(self.transfers):
             if transfer.recipient in names and transfer.source not in names:

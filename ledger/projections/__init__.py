@@ -1,1 +1,4 @@
-"""Projections: read models that can be rebuilt from the events at any time (G9)."""
+"""Maintain the projections, which are summary tables that are computed from the ledger's events.
+
+Applying events to these tables is called *folding*. The tables can be rebuilt from the events at any time (G9).
+"""

@@ -1,10 +1,16 @@
-"""What the writes of a run do to the baselines of their objects, and to those of their peers (ADR 0048).
+"""Update the baselines of the objects that a run has written, and of the objects linked to them (ADR 0048).
 
-For example, a plan moves ``sw1`` from the ``devices`` of ``ams`` to those of ``fra``, and the run fails between the
-two updates. The source still claims that the ``site`` of ``sw1`` is ``ams``, but its baseline is now null.
+A *baseline* is the last value of a field that apply-ledger wrote or confirmed in Infrahub. Any other value in Infrahub
+counts as a manual edit. A link has a field at each end, so writing one end also changes the baseline of the other end.
 
-The claims show that ``site`` is the other end of ``devices``: that end is the field of ``sw1`` which had ``ams``, and
-for which the plan no longer claims ``ams``. Only for a link that no claim has yet, the recorded schema must say so.
+For example, a plan moves the switch ``sw1`` between two sites. The first update removes ``sw1`` from ``ams.devices``,
+and the second update adds ``sw1`` to ``fra.devices``. Suppose that the run fails between the two updates. The switch
+now has no site in Infrahub, so the baseline of ``sw1.site`` becomes null. The source's *claim*, which is the ledger's
+record of the values that the source supplies, still says that the site is ``ams``.
+
+To update that baseline, this module must know that ``site`` is the other end of ``devices``. The module infers this
+from the claims: ``site`` pointed to ``ams`` before the run, and the plan's new claim no longer has that link. If no
+claim contains the link yet, the module looks up the other end in the recorded Infrahub schema.
 """
 
 from __future__ import annotations
@@ -50,7 +56,7 @@ class NodeWrites:
 
 
 async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> dict[str, NodeWrites]:
-    """Return the writes of the attempt that has just ended, by node id. Its claims must have been folded."""
+    """Return the writes of the attempt that has just ended, by node id. Fold the attempt's claims first."""
     writes: dict[str, NodeWrites] = defaultdict(NodeWrites)
     relinked = set()
     for node_ids in split_batches(sorted(run.just_written_kinds)):
@@ -167,7 +173,7 @@ def _record_other_ends(
 def record_unclaimed_links(owned: ObjectOwnership, writes: NodeWrites, run: RunProgress, ends: LinkEnds) -> None:
     """Give a baseline to the single end of a link that the run has written from the other end, but does not claim.
 
-    A port claims its cable only in a later run if it has arrived before that cable, or if its own update is
+    A port claims its cable only in a later run if the port was synced before the cable, or if the port's own update is
     held. Without this baseline, the link would count as a manual edit until then.
     """
     if run.is_revert or run.source not in owned.claimants:

@@ -1,9 +1,11 @@
-"""How the tables of a branch and those of the default branch relate (ADR 0026).
+"""Define how a branch inherits ownership from the default branch, and how a merge updates ownership (ADR 0026).
 
-A branch has rows in ``ownership`` only for the nodes whose ownership it has changed, and inherits all others from the
-default branch. An empty row says that a node has no ownership on the branch, as after its delete.
+In the table ``ownership``, a branch has rows only for the objects whose ownership changed on that branch. For all other
+objects, the branch inherits the rows of the default branch. An empty row hides the inherited row, for example after the
+object was deleted on the branch.
 
-A merge replays the branch's log on the tables of the default branch. Those therefore never depend on a branch's tables.
+When a branch is merged, the branch's events are replayed to update the rows of the default branch. The merge reads only
+the branch's events, so the default branch never depends on the branch's rows.
 """
 
 from __future__ import annotations
@@ -18,10 +20,10 @@ from ledger.plan.claims import Claim, merge_claims
 
 
 class Base(NamedTuple):
-    """What a branch builds on.
+    """The state of the default branch from which a branch inherits.
 
     Attributes:
-        binding_id: The binding of the default branch, or None if that has none.
+        binding_id: The binding of the default branch, or None if the default branch is not registered.
         position: The position in its log, or None for the present.
     """
 
@@ -38,7 +40,7 @@ class BaseBehindError(Exception):
 
 
 async def read_base(session: Session, binding_id: int, position: int | None = None) -> Base | None:
-    """Return what a branch built on at a position of its log, or else builds on now. A default branch has no base."""
+    """Return a branch's base at a position of its log, or its current base. A default branch has no base."""
     row = await session.fetch_optional("base_at", binding_id, position)
     if row is None:
         return None
@@ -77,6 +79,6 @@ def _merge_change(*, before: Claim | None, after: Claim | None, on_default: Clai
     if on_default == before:
         return after
     if on_default is None or after is None:
-        # One side has released the object and the other has changed it. The source's next pass settles that.
+        # One side has released the object and the other has changed it. The source's next pass resolves this.
         return on_default
     return merge_claims(base=before or Claim(), preferred=after, other=on_default)

@@ -1,10 +1,14 @@
-"""The events that change who claims and owns what: the end of a run, a transfer, a choice and a rename in the schema.
+"""Update the record of which sources supply and own the fields of each object.
 
-For example, a run of the source ``netbox`` has created the device ``sw1``. At its end, the plan's claim on ``sw1`` is
-stored under the new node id, and ``netbox`` becomes the owner of the claimed fields.
+A *claim* is the set of values that one source supplies for one object. Claims and owners change when a run ends, when
+ownership is transferred, when a person resolves a conflict, and when something is renamed in the Infrahub schema.
 
-``progress`` says how much of a plan is in force, ``ledger.ownership`` has the rules for one object, and
-``ownership_table`` stores the result. It works in batches, so that a writer can renew its lease in between.
+For example, a run of the source ``netbox`` creates the device ``sw1``. When the run ends, the claim on ``sw1`` is
+copied from the plan and stored under the device's new Infrahub id. ``netbox`` becomes the owner of the claimed fields.
+
+The module ``progress`` determines which of a plan's claims have taken effect. ``ledger.ownership`` applies the
+ownership rules to each object, and ``ownership_table`` stores the result. Objects are processed in batches, so that the
+writer has time to renew its lease (its expiring write lock) between batches.
 """
 
 from __future__ import annotations
@@ -59,7 +63,7 @@ OWNERSHIP_KINDS = RUN_END_KINDS | {
 }
 """The events that can change claims and owners."""
 _NO_BASE = Base(binding_id=None, position=None)
-"""The last two parameters of a query that also searches what a branch inherits, if there is no such thing."""
+"""The base to pass to a query when the binding inherits nothing from a default branch."""
 
 
 async def fold_renames(tx: Transaction, record: SchemaRecorded, position: int) -> None:
@@ -111,7 +115,10 @@ async def fold_transfer(tx: Transaction, transfer: OwnershipTransferred, positio
 
 
 async def fold_choices(tx: Transaction, resolved: ConflictResolved, position: int) -> None:
-    """Record a person's choices. One has no effect if a run or a merge has changed its values in the meantime."""
+    """Record a person's choices.
+
+    A choice has no effect if a run or a merge has changed the conflicting values in the meantime.
+    """
     base = await _require_base(tx, position)
     node_ids = {chosen.node_id for chosen in resolved.choices}
     shown_base = await read_base(tx.session, tx.binding_id, resolved.shown_at)
@@ -125,7 +132,7 @@ async def fold_choices(tx: Transaction, resolved: ConflictResolved, position: in
 
 
 async def fold_returned_nodes(tx: Transaction, checksum: str, position: int) -> None:
-    """Give the deleted nodes that a plan has found in a restored server their last ownership back."""
+    """Restore the last ownership of deleted nodes that a plan has found again in a restored server."""
     body = await tx.plans.get_body(checksum)
     server = json.loads(body or "{}").get("server") or {}
     for node_ids in split_batches(server.get("returned", ())):
@@ -138,7 +145,7 @@ async def fold_returned_nodes(tx: Transaction, checksum: str, position: int) -> 
 
 
 async def fold_run_end(tx: Transaction, run_id: str, end_position: int, merge: MergeReplay | None) -> None:
-    """Put in force what a run has achieved in the attempt that ends at a position of its log."""
+    """Record the ownership changes of the run attempt that ends at ``end_position``."""
     run = await read_progress(tx, merge.binding_id if merge else tx.binding_id, run_id, end_position)
     if run is None:
         return
@@ -149,7 +156,7 @@ async def fold_run_end(tx: Transaction, run_id: str, end_position: int, merge: M
 
 
 async def _require_base(tx: Transaction, position: int) -> Base | None:
-    """Return what a branch builds on. Raise ``BaseBehindError`` if the tables do not include that yet."""
+    """Return a branch's base. Raise ``BaseBehindError`` if the default branch's tables have not reached the base."""
     base = await read_base(tx.session, tx.binding_id, position)
     if base is not None and base.binding_id and base.position:
         projected = await tx.session.fetch_value("projected_position", base.binding_id) or 0
@@ -163,7 +170,8 @@ class _RunEnd:
     """The end of one attempt of a run.
 
     Attributes:
-        _position: The position at which it takes effect: that of the merge, if any, or else ``_end_position``.
+        _position: The position at which the attempt takes effect: the merge's position, if any, or else
+            ``_end_position``.
         _end_position: The position of the event in the run's own log.
         _base: Set while the tables of a branch are folded.
         _merge: Set while a merged branch is replayed on the tables of the default branch.
@@ -289,7 +297,7 @@ class _RunEnd:
             before = merge.get_claim(node_id, source, inherited)
             after, forced = build_claim(self._run, change, previous=before or Claim())
             claim = merge.change_claim(node_id, source, before=before, after=after, on_default=owned.claims.get(source))
-            # A value that has lost a conflict was not written, even if the owner has let go before the merge.
+            # A value that has lost a conflict was not written, even if the owner released the field before the merge.
             earlier = owned.get_baseline()
             contested = earlier.omit(set(earlier.fields) - change.contested.keys()).omit([*forced, *change.agreed])
             self._set_claim(node_id, owned, change, claim, forced)
@@ -320,7 +328,7 @@ class _RunEnd:
         owned.set_baseline(baseline)
 
     async def _fold_unclaimed_writes(self, written: Collection[str]) -> None:
-        """Visit the nodes that were written without a change to their claim, to settle their creator and name."""
+        """Visit the nodes that were written without a change to their claim, to record their creator and name."""
         for node_ids in split_batches(sorted(written)):
             batch = await self._load(node_ids)
             for node_id in node_ids:

@@ -1,14 +1,18 @@
-"""What an executed delete leaves in the tables ``node`` and ``field_write``.
+"""Record deletes in the table of objects (``node``) and in the history of field values (``field_write``).
 
-For example, deleting the device ``sw1`` also removes its interface ``eth0``. Both nodes are marked as deleted, and each
-of their fields gets a row that sets it to null. An address that was linked to ``eth0`` remains, and gets an ``unlink``
-row. An unknown outcome gives only the rows of ``sw1`` and ``eth0``, unconfirmed. A failed one gives none.
+For example, deleting the device ``sw1`` also removes its interface ``eth0``. Both objects are marked as deleted. Each
+of their fields gets a history row whose new value is null. An IP address that was linked to ``eth0`` still exists but
+loses the link, so the address gets an ``unlink`` row.
 
-A link that the ledger once wrote may be long gone, because somebody has changed or deleted the address. So it counts
-only if the plan has observed it on ``eth0``. The writer refuses a delete that would remove any other reference.
+If the result of the delete is unknown, only ``sw1`` and ``eth0`` get history rows, and these rows are marked as
+unconfirmed. A failed delete adds no history rows.
 
-The plan has observed ``eth0`` before the run began. If the run has since unplugged or deleted its cable, the delete
-no longer removes that link, and has no row for it.
+The ledger's record of that link can be out of date, because somebody may have edited or deleted the IP address in
+Infrahub. The address therefore gets an ``unlink`` row only if the plan lists the address among the links of ``eth0``.
+The plan's list is reliable, because the writer refuses a delete that would remove an unlisted reference.
+
+The plan describes ``eth0`` as it was before the run began. An earlier operation of the same run may already have
+unplugged or deleted the interface's cable. In that case, the delete adds no history row for the link to the cable.
 """
 
 from __future__ import annotations
@@ -92,7 +96,10 @@ async def _read_last_writes(tx: Transaction, node_ids: Collection[str]) -> dict[
 def _drop_removed_links(
     item: RemovedObject, run_writes: Mapping[str, Iterable[FieldWriteRow]], ends: LinkEnds
 ) -> RemovedObject:
-    """Return an object without the links that its run has removed from their other ends, whose writes are given."""
+    """Return an object without the links that the run has already removed.
+
+    ``run_writes`` has the run's writes to the other ends of the links.
+    """
     links: dict[str, dict[str, str]] = defaultdict(dict)
     for field, peers in item.links.items():
         for peer_id, peer_kind in peers.items():
@@ -113,7 +120,8 @@ def _removes_link(write: FieldWriteRow, item: RemovedObject, field: str, peer_ki
         return False
     if ends.is_recorded(item.kind):
         return ends.get_reverse_fields(item.kind, field).get(peer_kind) == write.field
-    # An earlier log does not pair the ends. If the two objects had only one link, it is the one that the write removed.
+    # Older logs do not record which ends belong together. If the two objects had only one link, the write must have
+    # removed that link.
     link_count = sum(write.node_id in peers for peers in item.links.values())
     return link_count == 1 and item.id in (write.old_peer_ids or ())
 

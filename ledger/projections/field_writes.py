@@ -1,10 +1,15 @@
-"""What creates and updates leave in the tables: their nodes and names, and a row of ``field_write`` for each field.
+"""Record creates and updates in the tables of objects, object names and field history.
 
-For example, an applied update changes the serial of ``sw1`` from "A" to "B" and moves it to the site ``ams``. That
-gives two rows: ``serial`` with the old and the new value, and ``site`` with the node id of ``ams`` as well. An unknown
-outcome gives the same rows, but unconfirmed. A failed or a skipped one gives none.
+The history table, ``field_write``, gets one row for each written field. For example, an update changes the serial
+number of ``sw1`` from "A" to "B", and moves ``sw1`` to the site ``ams``. The update adds one row for ``serial`` and one
+row for ``site``. Both rows contain the old and the new value. The row for ``site`` also contains the Infrahub id of
+``ams``.
 
-Each outcome sees the names and the rows of those before it, so the result is the same wherever a page ends (G9).
+If the result of the write is unknown, the same rows are added, but are marked as unconfirmed. A failed or skipped write
+adds no history rows.
+
+Writes are processed in batches. The rows for each write are computed from the state after all earlier writes, including
+writes in the same batch. The resulting rows therefore do not depend on the batch size (G9).
 """
 
 from __future__ import annotations
@@ -55,7 +60,10 @@ class _NodeWrite(NamedTuple):
 
     @property
     def action(self) -> str:
-        """What it did. A create is an upsert, and only updates an object that another run has made since planning."""
+        """The actual action.
+
+        A create is an upsert, so it becomes an update if another run has created the object since planning.
+        """
         return "update" if self.outcome.is_applied and self.was_indexed else self.outcome.operation.action
 
 
@@ -136,7 +144,7 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome], run_start: int)
     writes = []
     for outcome in outcomes:
         name = outcome.name
-        # A create is an upsert, so an unconfirmed one may have written to the node that has its name.
+        # A create is an upsert, so an unconfirmed create may have written to a node with the same name.
         node_id = outcome.node_id or index.find_current_holder(name)
         if node_id is None:
             continue
@@ -268,7 +276,7 @@ def _find_old_value(
 
 
 def _count_repeats(outcome: Outcome, new: str, last: FieldWriteRow | None, run: _Run) -> int:
-    """Return how many runs in a row have had to write this value. A high count means that it does not last."""
+    """Return how many runs in a row have had to write this value. A high count means that the value is unstable."""
     if last is None or last.source != outcome.source:
         return 1
     # From MIN_REPEATS on, passes leave the write out for a while. Their runs must not restart the count.
@@ -303,7 +311,7 @@ def _is_unsent_null(outcome: Outcome, field: str, last: FieldWriteRow | None) ->
 
 
 async def _delete_unsent_nulls(tx: Transaction, outcomes: Iterable[Outcome]) -> None:
-    """Delete the nulls of earlier unknown outcomes, if an applied one shows that the field is a relationship."""
+    """Delete the nulls of earlier unknown outcomes, if an applied outcome shows that the field is a relationship."""
     unsent = []
     for outcome in outcomes:
         unsent += [(outcome.node_id, field, outcome.position) for field in outcome.omitted_fields]

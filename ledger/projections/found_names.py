@@ -1,10 +1,14 @@
-"""Which of the names that the writer found in Infrahub are explained by the run's own renames.
+"""Avoid reporting a name mismatch that was caused by a rename in the same run.
 
-A run renames ``sw1`` to ``core1`` and edits one of its ports. The plan calls the port ``core1 / eth0``. The writer
-reads names before it writes anything, so the outcome records that it found ``sw1 / eth0``. Both are right, and the
-history does not mark the write.
+Before writing anything, the writer reads the names of the plan's objects from Infrahub. If a name in Infrahub differs
+from the name in the plan, the history normally flags the write.
 
-A rename counts only once it is applied. Its own outcome then shows whether the plan was right about the old name.
+Suppose that a run renames the switch ``sw1`` to ``core1``, and then edits one of the switch's ports. The plan calls the
+port ``core1 / eth0``. The writer read the name before the rename, and recorded ``sw1 / eth0``. Both names are correct,
+so the history does not flag the write to the port.
+
+A rename explains a mismatch only after the rename has been applied. A real mismatch is still reported: if the plan had
+the wrong old name for the switch, the history flags the rename itself.
 """
 
 from __future__ import annotations
@@ -28,12 +32,15 @@ class PeerUpdate(NamedTuple):
     observed: Mapping[str, Any]
 
     def explains(self, position: int) -> bool:
-        """Return whether it came between the reading of names and an outcome. A resumed run reads them again."""
+        """Return whether this update was applied after the writer read the names, and before ``position``.
+
+        A resumed run reads the names again.
+        """
         return self.position < position and (self.resumed_position is None or position < self.resumed_position)
 
 
 async def read_peer_updates(tx: Transaction, outcomes: Sequence[Outcome]) -> dict[str, PeerUpdate]:
-    """Return one run's updates of the peers in the names that the writer did not find, by operation id."""
+    """Return the run's updates of the peers that are part of a mismatched name, by operation id."""
     operation_ids: set[str] = set()
     for outcome in outcomes:
         if outcome.check.found_names:
@@ -50,7 +57,7 @@ async def read_peer_updates(tx: Transaction, outcomes: Sequence[Outcome]) -> dic
 
 
 def is_explained_by_renames(outcome: Outcome, observed: Mapping[str, Any], updates: Mapping[str, PeerUpdate]) -> bool:
-    """Return whether the found name of an update's object is the one that it had before the run renamed its peers.
+    """Return whether the writer found an object under the name that it had before the run renamed its peers.
 
     ``observed`` has the values that the update itself replaces, and ``updates`` is from :func:`read_peer_updates`.
     """

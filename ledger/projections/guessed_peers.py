@@ -1,20 +1,32 @@
-"""Guesses of the node that a written name meant, for outcomes without ``peer_ids``. Do not refine them (ADR 0054).
+"""Guess which object a link points to, when the ledger has recorded the object's name but not its id.
 
-The writer records the id of each peer, and nothing here overrides it. Ids are missing in the events up to version
-0.7.0, in the outcome of a writer that died until a check sees its effect, and in the rare cases that ``LinkedWrite``
-lists. Earlier ledgers must keep folding to the same rows, so these rules stay as they are, although they miss a device
-that was replaced by hand.
+The writer normally records the id of each linked object in ``peer_ids``. A guess never overrides a recorded id. The ids
+are missing in three situations:
 
-A name means the existing node that had it last, with three corrections:
+- The event was recorded by version 0.7.0 or earlier.
+- The writer crashed during the write, and has not yet confirmed the write by reading Infrahub.
+- The write is one of the rare cases that are listed in the documentation of ``LinkedWrite``.
 
-- A name that a person gave to a known node is learned from a single link to it, whose claim has the node id.
-- A merged write means the node that had the name when its branch began.
-- A name that is older than its parent's is found through that parent. For example, one source swaps the names of the
-  switches ``a`` and ``b``, and another plugs a cable into ``a / eth0``. The source of the ports has not run since, so
-  the last holder of that name is now ``b / eth0``. The guess is the port that is claimed as ``eth0`` of the new ``a``.
+The guesses can be wrong, for example if somebody has replaced a device by hand. Even so, do not change the rules,
+because rebuilding the tables of an existing ledger must produce the same rows (ADR 0054).
 
-Claims change only between the attempts of runs, so the result does not depend on where a page ends (G9). A peer that
-the ledger meets only later is beyond a fold, and ``identify_peers`` in ``ledger.audit.links`` adds it on reading.
+By default, a name refers to the existing object that most recently had that name. There are three exceptions:
+
+- A person may have renamed a known object in Infrahub. The ledger learns the new name when a plan writes a to-one link
+  to that object, because the plan then contains both the name and the id.
+- A write may come from a merged branch. The name then refers to the object that had the name when the branch was
+  created.
+- The object's parent may have been renamed since the object's name was recorded. The object is then looked up through
+  its parent.
+
+As an example of the last exception, one source swaps the names of the switches ``sw1`` and ``sw2``. A second source
+then plugs a cable into ``sw1 / eth0``. The ports have not been synced since the swap, so the recorded name
+``sw1 / eth0`` leads to a port on the wrong switch. This module instead finds the switch that is now called ``sw1``, and
+looks up its port ``eth0`` in the ownership records.
+
+Ownership records do not change while a run is writing, so the guesses do not depend on how events are batched (G9).
+This module cannot identify an object that first appears in a later event. ``identify_peers`` in ``ledger.audit.links``
+identifies such objects when the history is read.
 """
 
 from __future__ import annotations
@@ -51,7 +63,7 @@ class Guess:
 
 
 def list_unrecorded_peers(operation: PlannedOperation, peer_ids: Container[str]) -> dict[str, list[Name]]:
-    """Return the names of the peers in each relationship of an operation that is not among the fields ``peer_ids``."""
+    """Return the names of an operation's peers, for each relationship that is missing from ``peer_ids``."""
     names = {}
     for reference in operation.relationships or ():
         if reference.field not in peer_ids:
@@ -72,7 +84,7 @@ async def name_renamed_peers(
     """Record the names that people have given to known nodes. A link is written by name, but claimed by node id.
 
     ``linked_peers`` has the claimed peer of each single link, by the target of its operation and its field. This runs
-    at the start of every run, which does not say whether the outcomes will have ids.
+    at the start of every run, because the start event does not say whether the outcomes will have ids.
     """
     async for operations in iter_operations(tx, checksum):
         names = {}
@@ -115,7 +127,10 @@ def look_up_peer(index: NodeIndex, name: Name, run_start: int) -> Guess:
 
 
 async def correct_peers(tx: Transaction, peers: Iterable[Guess]) -> None:
-    """Set the node of each peer whose name is out of date. It is None if the claims only rule out the last holder."""
+    """Correct the node id of each peer whose name is out of date.
+
+    The id becomes None if the claims rule out the name's last holder, but identify no other node.
+    """
     doubtful = [peer for peer in peers if peer.parents]
     if not doubtful:
         return
@@ -142,7 +157,7 @@ async def correct_peers(tx: Transaction, peers: Iterable[Guess]) -> None:
 
 
 async def _read_children(tx: Transaction, peers: Sequence[Guess]) -> dict[bytes, list[str]]:
-    """Return the nodes that are claimed to link to the parents of some peers, by keys like those of the peers."""
+    """Return the nodes whose claims link to the parents of ``peers``. The keys are comparable with ``_build_key``."""
     parent_ids = {str(parent.node_id) for peer in peers for parent in peer.parents.values()}
     rows = await tx.session.fetch_by_peers("fold_nodes_linking_to", tx.binding_id, parent_ids, None, None)
     field_sets = {frozenset(peer.name.identity) for peer in peers}

@@ -1,7 +1,8 @@
-"""The tables ``node`` and ``node_name``: which objects the ledger knows, and under which names.
+"""Maintain the tables ``node`` and ``node_name``, which list the known Infrahub objects and their names.
 
-Plans name an object by its identity, which differs between sources, changes with a rename and can pass to another
-object. The node id does none of that, so the tables are keyed by node id, and names only lead to it.
+A plan refers to an object by its identifying values, such as a device's name. These values are not stable: they can
+differ between sources, change in a rename, or be reused by another object. The object's Infrahub id (node id) never
+changes. Both tables are therefore keyed by node id, and names are used only to look up that id.
 """
 
 from __future__ import annotations
@@ -91,7 +92,7 @@ class NodeIndex:
         return node_id in self._nodes
 
     def find_last_holder(self, name: Name) -> str | None:
-        """Return the node that a reference means: the existing one that last had the name, even if renamed since.
+        """Return the existing node that most recently had a name, even if the node has been renamed since.
 
         A reference to a keyless object has the node id as its identity.
         """
@@ -114,7 +115,7 @@ class NodeIndex:
     def find_current_holder(self, name: Name) -> str | None:
         """Return the node that an upsert of this name would find: the one that still has it.
 
-        A name with other fields, as another source uses, is no rename.
+        Another source may identify the node by different fields. That does not count as a rename.
         """
         node_id = self._holders.get(name.key)
         if node_id is None:
@@ -124,7 +125,7 @@ class NodeIndex:
         return None if is_renamed else node_id
 
     def add_lookup_name(self, node_id: str, name: Name, position: int) -> None:
-        """Let a name lead to a node. A node that is not known yet is added under that name."""
+        """Record that a name refers to a node. An unknown node is added under that name."""
         text, identity = format_name(name.identity), canonical_json_text(name.identity)
         if node_id not in self._nodes:
             self._put(_NodeRow(node_id, name.kind, text, identity, name.key))
@@ -140,7 +141,7 @@ class NodeIndex:
         self._search_names.append(_NameRow(node_id, name.key, name.kind, identity, text, text.casefold(), 0))
 
     def set_display_name(self, node_id: str, name: Name, position: int) -> None:
-        """Make a name the one under which a node is shown."""
+        """Set the name under which a node is displayed."""
         if is_placeholder(name.identity):
             # The rest of the plan refers to the new object by its placeholder, and later plans by its id.
             self.add_lookup_name(node_id, name, position)

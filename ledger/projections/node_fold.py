@@ -1,10 +1,11 @@
-"""The fold that writes the tables ``node``, ``node_name``, ``field_write`` and ``ownership``.
+"""Apply events to the tables that describe objects: ``node``, ``node_name``, ``field_write`` and ``ownership``.
 
-- The start of a run names the existing objects that its plan is about.
-- An outcome records the fields that its operation wrote (``field_writes`` and ``deletes``).
-- The check of an unknown outcome confirms those fields or removes them.
-- The end of a run, a transfer and a rename in the schema change who claims and owns them (``claims``).
-- The merge of a branch does all of that for the events in the branch's log (``branches``).
+- When a run starts, this module records the names of the existing objects in the run's plan.
+- When a write finishes, the modules ``field_writes`` and ``deletes`` add a row for each written field.
+- When the writer later determines the result of an uncertain write, the rows of that write are confirmed or removed.
+- When a run ends, the module ``claims`` updates the owners of the fields. Ownership transfers and renames in the
+  Infrahub schema also go to ``claims``.
+- When a branch is merged, the branch's events are replayed in the same way. See the module ``branches``.
 """
 
 from __future__ import annotations
@@ -53,7 +54,7 @@ _FOLDED_KINDS = OUTCOME_KINDS | OWNERSHIP_KINDS | {EventKind.RUN_STARTED}
 
 
 async def fold_nodes(tx: Transaction, page: Page, merge: MergeReplay | None = None) -> None:
-    """Update the tables with the next page of events, which are the binding's own or those of a ``merge``."""
+    """Update the tables with the next page of events, from the binding's own log or from a merged branch's log."""
     events = [loaded for loaded in page if loaded.event.kind in _FOLDED_KINDS and loaded.body is not None]
     for are_outcomes, group in groupby(events, lambda loaded: loaded.event.kind in OUTCOME_KINDS):
         if are_outcomes:
@@ -95,7 +96,7 @@ async def _fold_event(tx: Transaction, loaded: LoadedEvent, merge: MergeReplay |
 
 
 async def _fold_observation(tx: Transaction, observed: WriteObserved, position: int, merge: MergeReplay | None) -> None:
-    """Replace the rows of an unknown outcome by those of an applied or a failed one, at the same position."""
+    """Record an unknown outcome as applied or failed after its check. Any new rows keep the outcome's position."""
     if observed.effect == "unclear":
         return
     log_binding_id = merge.binding_id if merge else tx.binding_id

@@ -1,7 +1,10 @@
-"""An ``operation.*`` event together with its planned operation, and the rows of ``field_write`` that it leaves.
+"""Combine the recorded result of a write (an ``operation.*`` event) with the corresponding operation in the plan.
 
-``field_writes`` builds the rows of creates and updates, and ``deletes`` those of executed deletes. Values come only
-from admitted plans, and admission refuses the value of a Password attribute (G12).
+This module also defines the rows of the table ``field_write``, which contains the history of each field. The module
+``field_writes`` builds these rows for creates and updates, and the module ``deletes`` builds them for deletes.
+
+The written values come only from plans that the writer has accepted. The writer refuses any plan that contains the
+value of a Password attribute, so such values never reach the table (G12).
 """
 
 from __future__ import annotations
@@ -36,7 +39,7 @@ class FieldWriteRow(NamedTuple):
         repeats: How many runs of the source in a row, including this one, have had to write this value.
         is_old_checked: False if ``old`` is not known, or is only the plan's statement.
         edit_author: Who had set ``old`` by hand according to the plan, as JSON text.
-        found_name: The name that the freshness check read, if the plan has another.
+        found_name: The name that the freshness check read, if it differs from the name in the plan.
         source_edits: The entries of the source's change log that led to the write, as JSON text, or None.
         old_peer_ids: The node ids of the peers in ``old``, in any order, or None if the plan has none.
     """
@@ -78,7 +81,7 @@ class Outcome:
     Attributes:
         binding_id: The binding on which it takes effect.
         log_binding_id: The binding whose log has its event.
-        position: The position of its event or, if that is in the log of a merged branch, of the merge.
+        position: The position of the event. For an event of a merged branch, this is the position of the merge.
         branch_position: The position of its event in the log of a merged branch, or 0.
         checksum: The checksum of its plan.
         name: The name of its object.
@@ -88,7 +91,7 @@ class Outcome:
         may_have_written: Whether it is applied or unknown, as opposed to failed or skipped.
         node_id: The node, if the event or the plan has its id. A create that is not applied has none.
         omitted_fields: The relationships that are null in the payload and were not sent. Known only if it is applied.
-        check: Where the writer found other names or old values than the plan has.
+        check: The names and old values in Infrahub that did not match the plan.
         unchanged_fields: The fields that had the written value before the run began. Known only if it is applied.
         is_adopted: Whether it is a create whose object somebody else may have made.
     """
@@ -155,7 +158,10 @@ def encode_source_edits(coverage: dict[str, Any] | None) -> str | None:
 
 
 def parse_outcomes(binding_id: int, events: Iterable[LoadedEvent], merge: MergeReplay | None) -> list[Outcome]:
-    """Parse ``operation.*`` events. One whose plan was removed or edited is left out, and ``verify`` reports it."""
+    """Parse ``operation.*`` events.
+
+    An event is skipped if its plan was removed or edited. ``verify`` reports such plans.
+    """
     outcomes = []
     for loaded in events:
         event, lines = loaded.event, loaded.lines

@@ -1,7 +1,8 @@
-"""Reading and writing the table ``ownership``: the claims on each node and the owners of its fields.
+"""Read and write the table ``ownership``, which records the values that each source supplies and who owns each field.
 
-A row is one version of a node's ownership, valid from one position of the log to another. A change ends the present
-version and adds a new one, so the ownership at any earlier position can be read too. ``claims`` decides on the changes.
+Each row is one version of an object's ownership, and is valid for a range of events in the log. A change ends the
+current version and adds a new version. The ownership at any earlier point in the log can therefore still be read. The
+module ``claims`` decides what changes, and this module stores the result.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ class StoredOwnership(EncodedObjects):
     They are kept as text and parsed on each access, because the objects would take more memory than the inventory.
 
     Attributes:
-        inherited: On a branch, the nodes whose rows are those of the default branch.
+        inherited: On a branch, the nodes whose rows come from the default branch.
     """
 
     def __init__(self, rows: Sequence[Record], base_rows: Sequence[Record] = ()) -> None:
@@ -177,7 +178,7 @@ class OwnershipBatch:
         return {node_id: row for node_id, row in rows.items() if row != self._stored_rows.get(node_id)}
 
     def _choose_names(self) -> None:
-        """Show each node under the identity of the source that owns its key, and not of the one that wrote last."""
+        """Show each node under the identity of the source that owns its key, even if another source wrote last."""
         for node_id, owned in self.objects.items():
             identity = owned.choose_identity()
             if identity is None:

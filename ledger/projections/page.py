@@ -1,4 +1,8 @@
-"""The input of a fold: a page of events with the plan lines that they refer to, and the transaction to write in."""
+"""Load events in batches, called pages, for updating the ledger's summary tables.
+
+Each event is loaded together with the related lines of its plan. This module also defines the database transaction in
+which a page is applied to the tables.
+"""
 
 from __future__ import annotations
 
@@ -67,10 +71,10 @@ class Transaction:
             await self.note_written_rows(table, len(rows))
 
     async def note_written_rows(self, table: str, count: int) -> None:
-        """Make sure, after many rows, that the statistics of a table know this binding (ADR 0026).
+        """After many rows were written, make sure that the table's statistics include this binding (ADR 0026).
 
-        Autovacuum cannot see the rows of this transaction. If PostgreSQL expects none, any index seems to do, and each
-        lookup of a node may read the whole binding.
+        Autovacuum cannot see the rows of this transaction. If PostgreSQL expects no rows, it may choose the wrong
+        index, and each lookup of a node may read the whole binding.
         """
         self._unchecked_rows[table] += count
         if self._unchecked_rows[table] >= _ROWS_PER_STATISTICS_CHECK:
@@ -127,7 +131,7 @@ async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum
 
 
 def parse_lines(lines: Iterable[bytes], parse: Callable[[bytes], T]) -> list[T]:
-    """Return the records of a stored plan's lines. An invalid one was edited, and is left for ``verify`` to report."""
+    """Parse the lines of a stored plan. Skip invalid lines, which were edited and which ``verify`` reports."""
     records = []
     for line in lines:
         with suppress(ValueError):
@@ -168,8 +172,8 @@ def follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:
 
 
 def build_mismatch_error(binding_id: int, position: int) -> TamperingError:
-    """Return the error for a log that is not what the tables, or a merge, say it is."""
+    """Return the error for a log that does not match the tables or a recorded merge."""
     return TamperingError(
-        f"The projections of binding {binding_id} do not match the log at position {position}.",
+        f"The summary tables of destination {binding_id} do not match the log at position {position}.",
         next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
     )

@@ -1,7 +1,9 @@
-"""Reading the lines of a stored plan in batches.
+"""Read the lines of a stored plan in batches.
 
-Lines are parsed in a thread, so that a writer can renew its lease meanwhile. The writer validated them at admission.
-One that no longer parses was edited, and is left for ``verify`` to report.
+Lines are parsed in a separate thread, so that the writer can still renew its lease (its expiring write lock).
+
+The writer validated every line before storing the plan. A line that cannot be parsed must therefore have been edited in
+the database. This module skips such a line, and the ``verify`` command reports the edit.
 """
 
 from __future__ import annotations

@@ -1,25 +1,26 @@
-"""How far a run has come, and which of its plan's claims are therefore in force.
+"""Determine how much of a plan has been applied, so that ownership is recorded only for the applied part.
 
-A claim says what a source asserts once its plan is applied. If the run stops halfway, the source must not own a value
-that it never wrote. :func:`read_progress` compares the plan's operations with their recorded outcomes.
-:func:`is_due` and :func:`build_claim` then say what becomes of each claim.
+A plan contains *claims*. A claim lists the values that the source supplies for one object, assuming that the whole plan
+is applied. If the run stops halfway, the source must not own a value that was never written. :func:`read_progress`
+compares the plan's operations with their recorded results. :func:`is_due` then selects the claims to record, and
+:func:`build_claim` leaves out the values that have not been written yet.
 
-For example, a plan creates the site ``ams``, creates the device ``sw1``, and gives ``sw1`` its primary address in a
-later step. Claims are recorded each time that the run ends:
+Claims are recorded at the end of each *run attempt*. A run attempt begins when a run starts or resumes, and lasts until
+the run stops or completes. In this module, "attempt" always means a run attempt, and never a retry of a single
+operation.
 
-===========  ========================================  =========================================================
-Run attempt  Events                                    Claims that are recorded at its end
-===========  ========================================  =========================================================
-First        The run starts, creates both, and stops.  That on ``ams``, and that on ``sw1`` without the address.
-Second       It is resumed, sets the address, and      That on ``sw1`` again, now with the address.
-             completes.
-===========  ========================================  =========================================================
+For example, a plan creates the site ``ams``, creates the device ``sw1``, and then sets the primary address of ``sw1``:
 
-A *run attempt* is one such row: it lasts from the start or a resumption of a run to the next event that ends it. Every
-"attempt" in this module is a run attempt, and never an attempt at a single operation. A write that a check has seen
-counts as applied. If the run had ended by then, the check is a run attempt of its own.
+- The first attempt creates both objects, and then stops. The claim on ``ams`` is recorded in full. The claim on ``sw1``
+  is recorded without the address.
+- The second attempt sets the address, and completes the run. The claim on ``sw1`` is recorded again, now with the
+  address.
 
-A *target* is how claims and operations name an object: by its node id, or by the id of the operation that creates it.
+If the result of a write is unknown, the writer later checks Infrahub. A write that this check confirms counts as
+applied. If the run has already ended by then, the check counts as a separate run attempt.
+
+Claims and operations refer to an object by an id called the *target*. For an existing object, the target is the
+object's Infrahub id. For a new object, the target is the id of the operation that creates the object.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ from ledger.projections.plan_lines import iter_operations
 
 
 class TargetProgress(NamedTuple):
-    """How far the operations on one object have come. The defaults describe an object that has none.
+    """The progress of the operations on one object. The defaults describe an object without operations.
 
     Attributes:
         written_node_id: The node that an applied create or update wrote, in any attempt.
@@ -134,7 +135,7 @@ def is_operation_id(target: str) -> bool:
 
 
 async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, position: int) -> RunProgress | None:
-    """Return the progress of a run at an event, or None if that ends no attempt or the plan is not stored.
+    """Return the progress of a run at an event, or None if the event ends no attempt or the plan is not stored.
 
     ``log_binding_id`` has the run's events. It differs from the transaction's binding while a merge is replayed.
     """
@@ -219,7 +220,7 @@ def _add_delete(before: TargetProgress, *, is_applied: bool) -> TargetProgress:
 def _add_write(
     before: TargetProgress, operation: PlannedOperation, node_id: str | None, *, is_just_applied: bool
 ) -> TargetProgress:
-    """Take account of a create or an update. ``node_id`` is the node that it wrote, or None if it remains."""
+    """Take account of a create or an update. ``node_id`` is the node that it wrote, or None if it is unapplied."""
     # The fields of the identity only name the object.
     relationships = {reference.field for reference in operation.relationships or ()} - operation.identity.keys()
     updates_links = before.updates_links or (operation.action == "update" and bool(relationships))

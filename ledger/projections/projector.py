@@ -1,7 +1,8 @@
-"""The projector, which keeps the projection tables up to date with the log (G9).
+"""Keep the ledger's summary tables (projections) up to date with the event logs (G9).
 
-Each binding has one cursor for all tables. A projector locks it, folds the next page of events and moves it, all in one
-transaction. Any number of projectors can therefore run at once, and each event is folded exactly once.
+Each Infrahub branch has its own event log and one cursor. The cursor marks the last event that the tables include. In a
+single transaction, a projector locks the cursor, applies the next batch of events to all tables, and advances the
+cursor. Any number of projectors can therefore run at once, and each event is applied exactly once.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class Rebuild(NamedTuple):
 
 
 class _BusyError(Exception):
-    """Another projector holds the binding's cursor, or that of the default branch which has to catch up first."""
+    """Another projector has locked the binding's cursor, or the cursor of a default branch that must catch up first."""
 
 
 class Projector:
@@ -50,7 +51,7 @@ class Projector:
         Args:
             binding_id: The binding.
             until: Stop at this position, if the head is beyond it.
-            wait: Wait for another projector or a rebuild. Otherwise, return as soon as one is in the way.
+            wait: Wait for another projector or a rebuild. Otherwise, return as soon as the cursor is found locked.
             page_size: The number of events per transaction.
 
         Raises:
@@ -72,7 +73,9 @@ class Projector:
         return position
 
     async def catch_up(self, binding_id: int | None = None) -> None:
-        """Prepare a read of one binding or of all: update the tables if this login may, unless another process is.
+        """Update the tables of one binding, or of all bindings, before a read.
+
+        The update is skipped if this login may not change the tables, or if another process is already updating them.
 
         Raises:
             TamperingError: A binding does not match its log. The others have been updated nevertheless.

@@ -1,4 +1,7 @@
-"""The fold that writes the tables ``run`` and ``operation``, by the rules in :mod:`ledger.lifecycle.run_fold`."""
+"""Apply events to the summary tables ``run`` and ``operation``.
+
+The rules for computing a run's state are in :mod:`ledger.lifecycle.run_fold`.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,8 @@
-"""The interface to the ledger: its log, plans, projections, inbox and leases.
+"""Give the application access to the ledger database, including its events, plans, summary tables and command queue.
 
-``ledger.Ledger`` opens a pool of connections, and has a part for each subject: ``ledger.runs`` is a ``RunQueries``, for
-example. Each part runs the named queries in ``sql/queries`` on that pool (ADR 0020). Only ``writer.WriterStore``
-appends under a lease, on a connection of its own.
+The class ``ledger.Ledger`` opens a connection pool, and groups the queries by subject. For example, its attribute
+``runs`` is a ``RunQueries`` object. Each group runs named queries from ``sql/queries`` on the shared pool (ADR 0020).
+
+The writer process also uses ``writer.WriterStore``, which has a dedicated connection. Only that class appends the
+events that require a lease, which is the exclusive right to write to an Infrahub branch.
 """

@@ -1,7 +1,12 @@
-"""Queries for approvals. Requests and decisions come from events, because other roles can write to projections.
+"""Read requests for approval, and record the decisions on them.
 
-The changes of a source are listed as they apply now: with the rejections that transfers have passed to it, and with the
-present id of each node that a revert has created again.
+Requests and decisions are read directly from the event log. The summary tables are not trusted for this purpose,
+because other database roles can modify those tables.
+
+The lists of waiting and rejected changes take two kinds of later events into account:
+
+- If one source's ownership was transferred to a second source, the second source inherits the rejections.
+- If ``revert`` has recreated a deleted object, changes to that object are listed under the object's new id.
 """
 
 from __future__ import annotations
@@ -78,7 +83,7 @@ class ApprovalQueries:
     ) -> None:
         """Record that a request was narrowed: some changes were rejected or withdrawn, and the rest is a new run.
 
-        ``commit`` and ``request`` are those of the new run, or None if no change is left. A repeat has no effect.
+        ``commit`` and ``request`` belong to the new run, and are None if no change is left. Retrying is safe.
         """
         bodies = [None if body is None else body.canonical_bytes().decode() for body in (commit, request)]
         await self._session.fetch_one("narrow_request", binding_id, run_id, *bodies)
@@ -128,7 +133,7 @@ class ApprovalQueries:
         return [held for held in await self._follow_recreated_nodes(binding_id, repairs) if held.keeps_edit]
 
     async def list_rival_lifts(self, binding_id: int, source: str) -> list[Approval]:
-        """Return the plans of all sources but one whose rejection was lifted after their source last planned.
+        """Return the other sources' plans whose rejection was lifted after their source last planned.
 
         Their changes are neither rejected nor requested, until the next pass of that source asks for them again.
         """
@@ -209,7 +214,7 @@ class ApprovalQueries:
         return writes | {claim.target for claim in await self._list_losses(binding_id, approval)}
 
     async def select_remaining_targets(self, binding_id: int, approval: Approval, targets: Iterable[str]) -> set[str]:
-        """Return those of a request's targets for which it still stands, as waiting or as rejected. No plan is read."""
+        """Return the ``targets`` that are still waiting or rejected in a request. This reads only manifests."""
         remaining = set(targets)
         if approval.rejection is not None and approval.rejection.targets:
             remaining.intersection_update(approval.rejection.targets)
@@ -219,7 +224,7 @@ class ApprovalQueries:
         return remaining
 
     async def list_proposed_changes(self, run: Run) -> list[HeldChange]:
-        """Return the changes of a proposed run, as those of a request that waits in Infrahub.
+        """Return the changes of a proposed run, treating the run as a request that waits in Infrahub.
 
         The holds of that request are those that a person approved before the run was proposed.
         """
@@ -236,7 +241,10 @@ class ApprovalQueries:
         return await asyncio.to_thread(list_held_changes, approval, artifact)
 
     async def list_changes(self, binding_id: int, approvals: Sequence[Approval]) -> list[HeldChange]:
-        """Return the changes of some requests. Of a rejected one, return those that are still rejected."""
+        """Return the changes of some requests.
+
+        For a rejected request, return only the changes that are still rejected.
+        """
         changes = [change for approval in approvals for change in await self._list_writes(binding_id, approval)]
         return await self._follow_recreated_nodes(binding_id, changes)
 

@@ -1,4 +1,8 @@
-"""Queries for the lives of branches."""
+"""Query the Infrahub branches that the ledger knows about.
+
+Infrahub can reuse the name of a deleted branch. The ledger therefore tracks the lifetime of each branch separately, as
+a :class:`BranchLife`.
+"""
 
 from __future__ import annotations
 
@@ -12,9 +16,9 @@ from ledger.database.connections import Session, build_record
 
 @dataclass(frozen=True, slots=True)
 class BranchLife:
-    """The part of a binding's log that is about one branch. Infrahub can give the name to another one later.
+    """The part of a binding's log that is about one branch. Infrahub can reuse the branch's name later.
 
-    The attributes are those of ``branch.opened``, which is at ``opened_position``, and the head of the log.
+    The attributes come from the ``branch.opened`` event at ``opened_position``, and from the head of the log.
     """
 
     binding_id: int
@@ -53,15 +57,15 @@ class BranchQueries:
         self._session = session
 
     async def list_open_lives(self, url: str | None = None) -> list[BranchLife]:
-        """Return the lives whose end is not recorded, oldest first. A binding has at most one."""
+        """Return the branch lifetimes whose end is not recorded, oldest first. A binding has at most one."""
         return [BranchLife(**row) for row in await self._session.fetch_all("open_lives", url)]
 
     async def list_sole_writes(self, life: BranchLife, limit: int) -> list[SoleWrite]:
-        """Return some of what only this open life has written, as far as its log has been projected."""
+        """Return up to ``limit`` writes that were made only on this open branch. Only projected events count."""
         rows = await self._session.fetch_all("sole_writes", life.binding_id, life.opened_position, limit)
         return [build_record(SoleWrite, row, value=json.loads(row["value"])) for row in rows]
 
     async def list_unserved(self, url: str) -> list[DestinationBinding]:
-        """Return the branches of a server with open commands or checks that no worker serves by their own name."""
+        """Return a server's branches that have open commands or checks, but no entry in any live worker's settings."""
         rows = await self._session.fetch_all("unserved_branches", url)
         return [DestinationBinding(url=url, branch=row["branch"]) for row in rows]

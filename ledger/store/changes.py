@@ -1,4 +1,7 @@
-"""Queries for the changes of a period. They read the projection tables as of their cursor."""
+"""Query the changes that were made in a given period, and the people who made them.
+
+The queries read the ledger's summary tables (projections), which may not include the latest events yet.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +39,7 @@ class Selection:
     """Some changes of one binding. A filter that is None selects all.
 
     Attributes:
-        after, until: The position before the first selected event, and that of the last.
+        after, until: The position before the first selected event, and the position of the last selected event.
         lag: The number of events after ``until`` that were asked for, but that the tables do not include yet.
         node_keys: The node ids of the selected objects, and the object keys of their names in hex.
         actor: The name of a run's committer, approver or releaser, or of the source's user behind a value.
@@ -60,7 +63,7 @@ class Selection:
     chosen_writes: Sequence[ChosenWrite] = ()
 
     def includes_reason(self, *reasons: str | None) -> bool:
-        """Return whether something is selected for which these reasons were given."""
+        """Return whether any of the reasons matches ``reason_pattern``, or True if there is no pattern."""
         if self.reason_pattern is None:
             return True
         return any(re.search(self.reason_pattern, reason) for reason in reasons if reason)
@@ -190,7 +193,7 @@ class ChangeQueries:
         return {LoggedRun(log_id, run_id): position for log_id, run_id, position in rows}
 
     async def read_claims_with(self, run: LoggedRun, key: Literal["agreed", "chosen"]) -> dict[str, ClaimChange]:
-        """Return those claims of a run's plan that have a key, by node id."""
+        """Return the claims in a run's plan that contain ``key``, by node id."""
         rows = await self._session.fetch_all("claims_containing", *run, f'"{key}":[')
         claims = [ClaimChange.model_validate_json(row["line"]) for row in rows]
         return {claim.node: claim for claim in claims}
@@ -200,18 +203,18 @@ class ChangeQueries:
         return [LoggedRun(*row) for row in await self._session.fetch_all("started_runs", binding_id, after, until)]
 
     async def list_failed_attempts(self, selection: Selection) -> list[FailedAttempt]:
-        """Return those of the selected period, kind and objects, oldest first."""
+        """Return the failed attempts for the selected period, kind and objects, oldest first."""
         period = (selection.binding.id, selection.after, selection.until)
         rows = await self._session.fetch_all("failed_writes_of_period", *period, selection.kind, selection.node_keys)
         return [FailedAttempt(**row) for row in rows]
 
     async def find_unchecked_runs(self, runs: Sequence[LoggedRun]) -> set[LoggedRun]:
-        """Return those of some runs that have started or resumed without a freshness check."""
+        """Return the ``runs`` that have started or resumed without a freshness check."""
         log_ids, run_ids = [run.log_id for run in runs], [run.run_id for run in runs]
         return {LoggedRun(*row) for row in await self._session.fetch_all("unchecked_runs", log_ids, run_ids)}
 
     async def find_plans_with_changed_mapping(self, checksums: Collection[str]) -> set[str]:
-        """Return those of some plans whose mapping differs from that of their source's previous run."""
+        """Return the checksums of the plans whose mapping has changed since their source's previous run."""
         if not checksums:
             return set()
         rows = await self._session.fetch_all("plans_with_changed_mapping", list(map(bytes.fromhex, checksums)))

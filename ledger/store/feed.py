@@ -1,4 +1,7 @@
-"""Queries for the change feed. They read the projection tables as of their cursor."""
+"""Query the results of writes and runs for the change feed in Kafka.
+
+The queries read the ledger's summary tables (projections), which may not include the latest events yet.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ class DecidingAttempt:
     """The attempt that decides the outcome of an operation, among those up to an event.
 
     Attributes:
-        event_position: That event, which is an outcome or a check of the operation.
+        event_position: The position of that event, which is an outcome or a check of the operation.
         position: The event of this attempt's outcome.
         revision: The last of the operation's events that this reflects. A check can be later than ``event_position``.
         coverage: The operation's coverage line, only if the attempt failed or was skipped.

@@ -1,4 +1,4 @@
-"""Queries that set, lift and read the freezes of destinations."""
+"""Set, lift and read change freezes. During a freeze, apply-ledger writes nothing to the frozen Infrahub branch."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ class FreezeQueries:
         return _parse_freezes(await self._session.fetch_all("freezes"))
 
     async def get(self, binding_id: int) -> Freeze | None:
-        """Return the freeze that stops all writes to a binding. A proposal's branch has that of the default branch."""
+        """Return the freeze that stops all writes to a binding.
+
+        A proposal's branch shares the freeze of the default branch.
+        """
         freezes = _parse_freezes(await self._session.fetch_all("freezes_of_binding", binding_id))
         return freezes[0] if freezes else None
 
@@ -55,7 +58,9 @@ class FreezeQueries:
         """Return whether a freeze of the default branch stops the branch-agnostic writes of another branch."""
         return bool(await self._session.fetch_value("is_base_frozen", binding_id))
 
-    async def require_unfrozen(self, binding_id: int, next_action: str = "try again when it is unfrozen") -> None:
+    async def require_unfrozen(
+        self, binding_id: int, next_action: str = "try again when the destination is unfrozen"
+    ) -> None:
         """Raise ``DestinationFrozenError`` if :meth:`get` finds a freeze."""
         freeze = await self.get(binding_id)
         if freeze is not None:

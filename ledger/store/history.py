@@ -1,4 +1,7 @@
-"""Queries for the names, writes and states of objects. They read the projection tables as of their cursor."""
+"""Query the history of objects, including their names, the writes to their fields, and their deletion.
+
+The queries read the ledger's summary tables (projections), which may not include the latest events yet.
+"""
 
 from __future__ import annotations
 
@@ -38,12 +41,19 @@ class Node(Maskable):
     binding_id: int
     url: str
     branch: str
-    node_id: str | None = Field(description="Null if the ledger never learned the ID, as after a failed create.")
+    node_id: str | None = Field(
+        description="The object's ID in Infrahub. Null if the ledger never learned the ID, for example "
+        "after a failed create."
+    )
     kind: str
     name: str = Field(examples=["Juniper / MX80"])
     identity: dict[str, Any]
-    created_position: Position | None = Field(description="Null unless a run created the object.")
-    deleted_position: Position | None = Field(description="Null unless a run deleted the object.")
+    created_position: Position | None = Field(
+        description="The position of the event that created the object. Null unless a run created the object."
+    )
+    deleted_position: Position | None = Field(
+        description="The position of the event that deleted the object. Null unless a run deleted the object."
+    )
 
     @computed_field  # type: ignore[prop-decorator]
     @property
@@ -79,7 +89,7 @@ class NameMatch(View):
 
     @property
     def is_former(self) -> bool:
-        """Whether the object has another name now."""
+        """Whether the object has a different name now."""
         return self.name != self.node.name
 
 
@@ -116,15 +126,20 @@ class RecordedMerge(View):
     """The merge of a branch into the default branch."""
 
     url: str
-    address: str = Field(description="Where that server is now, which differs after a move.")
-    position: Position = Field(description="The event that recorded it, in the log of the default branch.")
+    address: str = Field(
+        description="The current URL of the Infrahub server. It differs from `url` if the server has moved."
+    )
+    position: Position = Field(description="The position of the merge event in the log of the default branch.")
     branch: str
     branch_binding_id: int
-    opened_position: Position = Field(description="The first merged event, in the log of the branch.")
-    head_position: Position = Field(description="The last merged event.")
-    merged_at: datetime = Field(description="If Infrahub did not tell, the time at which the merge was recorded.")
+    opened_position: Position = Field(description="The position of the first merged event in the log of the branch.")
+    head_position: Position = Field(description="The position of the last merged event in the log of the branch.")
+    merged_at: datetime = Field(
+        description="When the branch was merged. If Infrahub did not report a time, this is when the ledger "
+        "recorded the merge."
+    )
     merged_by: str | None
-    proposal_id: str | None = Field(description="The Proposed Change through which it was merged, if any.")
+    proposal_id: str | None = Field(description="The Proposed Change through which the branch was merged, if any.")
 
     @property
     def proposal_url(self) -> str | None:
@@ -150,7 +165,7 @@ class NodeName(NamedTuple):
 
 
 class Order(NamedTuple):
-    """The place of an outcome among all that took effect on a binding. Those of one merge share its ``position``."""
+    """The sort key of an outcome within a binding. All outcomes of one merge share the merge's ``position``."""
 
     position: int
     branch_position: int = 0
@@ -166,7 +181,7 @@ class FieldWrite:
         repeats: The number of consecutive runs of the source that had to write this same value.
         branch_position: For a merged write, its position in the branch's log. ``position`` is then the merge's.
         old_peer_ids: The node ids of the peers in ``old``, if the plan has them and the query reads them.
-        link: Set only if this is no row, but stands for a write to the other end of a link.
+        link: Set only if this is not a stored row, but represents a write to the other end of a link.
     """
 
     node_id: str | None
@@ -192,7 +207,7 @@ class FieldWrite:
 
     @property
     def order(self) -> Order:
-        """The place of its outcome."""
+        """The sort key of the write's outcome."""
         return Order(self.position, self.branch_position)
 
 
@@ -239,7 +254,7 @@ class OutcomeRow:
 
 @dataclass(frozen=True, slots=True)
 class OutcomeByName:
-    """An outcome that has only the name of its object, as that of a failed create.
+    """An outcome that has only the name of its object, such as the outcome of a failed create.
 
     ``resolved_node_id`` is the node that had this name or got it later, if any.
     """
@@ -262,7 +277,7 @@ class OutcomeByName:
 
 @dataclass(frozen=True, slots=True)
 class Deletion:
-    """A delete that removed a node or, unless it is ``confirmed``, may have."""
+    """A delete of a node. Unless the delete is ``confirmed``, the node may still exist."""
 
     position: int
     branch_position: int
@@ -272,7 +287,7 @@ class Deletion:
 
     @property
     def order(self) -> Order:
-        """The place of its outcome."""
+        """The sort key of the delete's outcome."""
         return Order(self.position, self.branch_position)
 
 
@@ -346,7 +361,8 @@ class HistoryQueries:
     ) -> list[ComponentLink]:
         """Return the links that lead or led to some parents.
 
-        ``parent_fields`` has the links that count, by kind. For any other kind, those in its identity do.
+        ``parent_fields`` has the links that count, by kind. For any other kind, the links in the object's identity
+        count.
         """
         paths = []
         for kind, fields in parent_fields.items():
@@ -414,7 +430,7 @@ class HistoryQueries:
         return {row["binding_id"] for row in await self._session.fetch_all("open_bindings")}
 
     async def find_branch_end(self, binding_id: int, run_id: str) -> BranchEnd | None:
-        """Return what became of the branch on which a run started, or None if it is open or is no branch."""
+        """Return how a run's branch ended, or None if the branch is still open or is the default branch."""
         row = await self._session.fetch_optional("branch_of_run", binding_id, run_id)
         return None if row is None or row["merged"] is None else BranchEnd(**row)
 

@@ -1,4 +1,8 @@
-"""The inbox: the commands for a binding's writer, and the Kafka messages that could not become one (G10)."""
+"""Read and write the inbox, which is the writer's queue of commands.
+
+A command asks the writer to do something, such as apply a plan, resume a run or stop a run. This module also records
+the Kafka messages that were refused instead of being queued (G10).
+"""
 
 from __future__ import annotations
 
@@ -46,7 +50,7 @@ class StoredCommand:
 
 @dataclass(frozen=True, slots=True)
 class RunCommand:
-    """A command in the inbox. ``narrow`` asks for the rest of a request of which some changes were rejected."""
+    """A command in the inbox. ``narrow`` creates a new request from the rest of a partly rejected request."""
 
     inbox_id: int
     command_id: uuid.UUID
@@ -96,7 +100,7 @@ class InterruptedRun:
     """A run that an operation has ended, and whose writes are all checked.
 
     Attributes:
-        outcome_binding_id: The binding whose log has the outcomes: that of the proposal's branch, or the run's own.
+        outcome_binding_id: The binding whose log has the outcomes: the proposal's branch, or else the run's binding.
         policy: The policy of its last commit or resume command.
         continuations: The number of resume commands that workers have submitted for it.
     """
@@ -142,7 +146,7 @@ class InboxQueries:
         if row is None or row.id != binding_id:
             raise StoreError(
                 f"Run {commit.run_id} targets {commit.binding}, but was submitted to another destination.",
-                next_action="submit it to its own destination",
+                next_action="submit the run to the destination that it targets",
             )
         _check_text_sizes(commit.actor, commit.reason)
         _check_position(commit, row.head_position)
@@ -187,13 +191,16 @@ class InboxQueries:
     async def list_interrupted_runs(
         self, url: str, branch: str | None, *, min_age: timedelta, max_age: timedelta
     ) -> list[InterruptedRun]:
-        """Return those of one branch or all, unless stopped, resumed, paused or followed by a run of their source."""
+        """Return the interrupted runs of one branch or of all branches.
+
+        A run is omitted if it was stopped or resumed, if its sync is paused, or if its source has a later run.
+        """
         writer = json.dumps(WRITER.to_fields())
         rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, writer)
         return [build_record(InterruptedRun, row, policy=Policy.model_validate_json(row["policy"])) for row in rows]
 
     async def find_retry_obstacle(self, run: Run) -> RetryObstacle | None:
-        """Return what speaks against continuing a failed or interrupted run, if anything does."""
+        """Return the reason not to continue a failed or interrupted run automatically, or None."""
         arguments = (run.binding_id, run.run_id, run.ended_at, run.reverts is not None)
         obstacle: RetryObstacle | None = await self._session.fetch_value("retry_obstacle", *arguments)
         return obstacle
@@ -235,7 +242,7 @@ class InboxQueries:
         return [row["binding_id"] for row in await self._session.fetch_all("bindings_of_run", run_id)]
 
     async def list_run_ids(self, ending: str, source: str | None, checksum: str | None = None) -> list[str]:
-        """Return the IDs of up to five committed runs that end so in upper or lower case, an equal one first."""
+        """Return up to five committed run IDs that end with ``ending``, ignoring case. An exact match comes first."""
         rows = await self._session.fetch_all("run_ids_with_ending", ending, source, checksum)
         return [row["run_id"] for row in rows]
 
@@ -282,7 +289,7 @@ class InboxQueries:
     async def list_refused_messages(
         self, *, before: tuple[datetime, str, int, int] | None = None, limit: int
     ) -> list[RefusedMessage]:
-        """Return refused messages, newest first. ``before`` is the time, topic, partition and offset of one."""
+        """Return refused messages, newest first. ``before`` is the time, topic, partition and offset of a message."""
         rows = await self._session.fetch_all("refused_messages", *(before or (None, None, None, None)), limit)
         return [RefusedMessage(**row) for row in rows]
 
@@ -304,7 +311,7 @@ def _build_freeze_refusal(commit: PlanCommit) -> PlanRefused:
         checked=f"the destination of run {commit.run_id}",
         expected="a destination that is not frozen",
         found="a freeze",
-        next_action=f"when it is unfrozen, sync again or run `apply-ledger resume {commit.run_id}`",
+        next_action=f"when the destination is unfrozen, sync again or run `apply-ledger resume {commit.run_id}`",
     )
     return PlanRefused(findings=list(error.findings))
 
@@ -327,7 +334,8 @@ def _check_position(commit: PlanCommit, head: int) -> None:
     """Reject a position beyond the head, which would bypass the staleness check."""
     if commit.ledger_position is not None and commit.ledger_position > head:
         raise CommandRefusedError(
-            f"Run {commit.run_id} was planned at position {commit.ledger_position}, but this ledger ends at {head}.",
+            f"Run {commit.run_id} was planned at position {commit.ledger_position} of the event log, "
+            f"but this ledger's log ends at position {head}.",
             checked=f"the ledger position of run {commit.run_id}",
             expected=f"at most {head}, the last event of {commit.binding} in this ledger",
             found=str(commit.ledger_position),

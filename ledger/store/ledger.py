@@ -1,4 +1,4 @@
-"""The connection to the ledger, and the parts that query it (ADR 0020)."""
+"""Open a connection pool to the ledger database, and provide the ledger's queries grouped by subject (ADR 0020)."""
 
 from __future__ import annotations
 
@@ -125,7 +125,7 @@ class Ledger:
         return cls(session, is_projector=is_projector)
 
     async def read_id(self) -> str:
-        """Return the UUID that tells this ledger from all others."""
+        """Return the UUID that distinguishes this ledger from all others."""
         return str(await self._session.fetch_value("ledger_id"))
 
     async def read_time(self) -> datetime:

@@ -1,4 +1,7 @@
-"""Queries that follow links by node id. They read the projection tables as of their cursor."""
+"""Query the links between objects, using the objects' Infrahub ids.
+
+The queries read the ledger's summary tables (projections), which may not include the latest events yet.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ class NameHolder(NamedTuple):
 
 
 class ClaimedName(NamedTuple):
-    """The newest identity in the claims on a node, since when they have it, and the claimed peer in each part of it."""
+    """The newest claimed identity of a node, the position of its first claim, and the ids of the peers in it."""
 
     position: int
     identity: dict[str, Any]

@@ -1,4 +1,9 @@
-"""Queries that compare a log with the heads that are known outside the database (ADR 0053)."""
+"""Detect and record that the ledger has lost events, for example after a database failover or restore (ADR 0053).
+
+The latest event of a log is called the *head*. The position and hash of the head are also kept outside the database,
+for example in local files and in Kafka. If the log no longer contains a head that was seen earlier, events have been
+lost.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +22,7 @@ Origin = Literal["process", "receipt", "checkpoint", "topic"]
 
 _ORIGINS: Mapping[Origin, str] = {
     "process": "a running process",
-    "receipt": "a receipt in cache_dir",
+    "receipt": "a receipt file in cache_dir",
     "checkpoint": "a checkpoint",
     "topic": "the event topic or the change feed",
 }
@@ -28,9 +33,10 @@ class KnownHead:
     """An event that was the last of its log at the time ``seen_at``.
 
     Attributes:
-        origin: Where it is known from.
+        origin: Where the head was remembered.
         path: The file that it was read from, if any.
-        ledger_id: The ledger that had it. Checkpoints, and receipts of version 0.6.0 or earlier, do not tell.
+        ledger_id: The ledger that contained the event. Checkpoints, and receipts of version 0.6.0 or earlier, do not
+            record this id.
         is_foreign: Whether a comparison has shown that it belongs to another ledger.
     """
 
@@ -48,14 +54,15 @@ class KnownHead:
         if self.is_foreign:
             subject = f"The {self.origin} {self.path}" if self.path else f"A {self.origin}"
             return OtherLedgerError(
-                f"{subject} belongs to another ledger: this one lacks its event {self.position:,} of {self.binding}.",
-                next_action="check APPLY_LEDGER_DSN and APPLY_LEDGER_DATA_DIR, or give this ledger a cache_dir and a "
-                "checkpoint_dir of its own; only if it replaces a lost ledger, "
-                "run `apply-ledger accept-loss --reason TEXT`",
+                f"{subject} belongs to another ledger. It refers to event {self.position:,} of {self.binding}, "
+                "but the connected ledger does not contain that event.",
+                next_action="check APPLY_LEDGER_DSN and APPLY_LEDGER_DATA_DIR, or give this ledger its own "
+                "cache_dir and checkpoint_dir; run `apply-ledger accept-loss --reason TEXT` only if "
+                "this ledger replaces a lost ledger",
             )
         return LostEventsError(
-            f"The log of {self.binding} has lost events: it lacks event {self.position:,} with the hash"
-            f" {self.hash.hex()[:12]}, which is known from {_ORIGINS[self.origin]}.",
+            f"The log of {self.binding} has lost events: event {self.position:,} with the hash"
+            f" {self.hash.hex()[:12]} is missing, although {_ORIGINS[self.origin]} has a record of that event.",
             next_action=ACCEPT_LOSS,
         )
 
@@ -71,9 +78,9 @@ class Comparison:
     """The result of comparing a log with known heads.
 
     Attributes:
-        head: The present head. None if the log is empty, or if the server is a standby, which may only be late.
+        head: The present head. None if the log is empty, or if the server is a standby, which may only be lagging.
         lost: The known heads that the log lacks, unless they are abandoned.
-        abandoned: Those that it lacks, and whose loss a person has accepted.
+        abandoned: The known heads that the log lacks, and whose loss a person has accepted.
         ledger_id: The ledger that has answered, unless it is a standby.
     """
 

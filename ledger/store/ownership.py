@@ -1,4 +1,4 @@
-"""Reading who claims and owns what, now or at an earlier position."""
+"""Query which sources supply and own each field, either now or at an earlier point in the event log."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ _NAMES_PER_QUERY = 5_000
 
 
 class ObjectConflict(NamedTuple):
-    """A conflict with its object, and what precedence or a choice makes of it."""
+    """A conflict, its object, and its status after precedence and people's choices are applied."""
 
     node_id: str
     owned: ObjectOwnership
@@ -76,7 +76,7 @@ class ValueKey(NamedTuple):
 
 
 class RunOwnership(NamedTuple):
-    """The ownership of some nodes before a run first changed it and after it last did, and those that differ."""
+    """The ownership of some nodes before and after a run, and the ids of the nodes whose ownership differs."""
 
     before: Mapping[str, ObjectOwnership]
     after: Mapping[str, ObjectOwnership]
@@ -103,7 +103,7 @@ class OwnershipVersion(NamedTuple):
 
 
 class Release(NamedTuple):
-    """The last source that mapped a node, and the time of the event since which none does.
+    """The last source that mapped a node, and the time at which that source released the node.
 
     Attributes:
         is_approved: Whether a mass loss of its source and kind was approved or waived with this release, or after it.
@@ -119,7 +119,7 @@ class OwnershipQueries:
 
     The methods read the tables as far as they have been projected. Call :meth:`wait_until_current` first if a plan or a
     refusal depends on the result. The returned mappings are by node id, and give a new copy on each access.
-    On a branch, they include what it inherits from the default branch.
+    On a branch, the results include the ownership that is inherited from the default branch.
     """
 
     def __init__(self, session: Session, projections: Projector) -> None:
@@ -142,8 +142,8 @@ class OwnershipQueries:
         while not await self._session.fetch_value("is_ownership_current", binding_id, sorted(OWNERSHIP_KINDS)):
             if time.monotonic() >= deadline:
                 raise UnavailableError(
-                    "The ownership of the last run has not been projected, and this login cannot do that.",
-                    next_action="have a worker started, then try again",
+                    "The ownership tables do not include the last run yet, and this database login cannot update them.",
+                    next_action="make sure that a worker is running, then try again",
                 )
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -164,7 +164,10 @@ class OwnershipQueries:
         return Ownership(objects, precedence, position, field_history, objects.inherited, policies)
 
     async def read_drift_policies(self, binding_id: int) -> dict[str, DriftPolicies]:
-        """Return the ``on_drift`` settings of each source's last run. Before its first, a transfer supplies them."""
+        """Return the ``on_drift`` settings of each source's last run.
+
+        A source that has no run yet inherits the settings of the source that was transferred to it.
+        """
         base = await read_base(self._session, binding_id)
         policies = await self.read_drift_policies(base.binding_id) if base and base.binding_id else {}
         for source, on_drift in await self._session.fetch_all("drift_policies", binding_id):
@@ -181,7 +184,9 @@ class OwnershipQueries:
     async def list_former_values(
         self, binding_ids: Sequence[int], source: str, names: Sequence[RowName]
     ) -> list[FormerValue]:
-        """Return what a source, or one that was transferred to it, has last stated under some names for other nodes.
+        """Return the values that a source last stated for other nodes under the given row names.
+
+        Sources that were transferred to this source count too.
 
         ``binding_ids`` has a binding, followed by its default branch if it is another branch.
         """
@@ -327,7 +332,10 @@ class OwnershipQueries:
     async def list_claimed_values(
         self, binding_id: int, counts: Sequence[ValueCount], *, start: int, limit: int
     ) -> list[ValueKey]:
-        """Return a page of the values behind some counts, by kind, field and name. All or none must be conflicts."""
+        """Return a page of the values behind some counts, by kind, field and name.
+
+        ``counts`` must not mix conflicts with other values.
+        """
         base = await read_base(self._session, binding_id)
         counts, start = _narrow_to_page(counts, start, limit)
         if not counts:
@@ -339,7 +347,7 @@ class OwnershipQueries:
         return [ValueKey(*row) for row in rows]
 
     async def find_taken_fields(self, binding_id: int, node_id: str, position: int) -> set[str]:
-        """Return the fields of a node that their owners at a position took from a source that still had a value."""
+        """Return the fields of a node whose owner at ``position`` took over from a source that still had a value."""
         base = await read_base(self._session, binding_id, position) or Base(None, None)
         rows = await self._session.fetch_all("taken_fields", binding_id, node_id, position, *base)
         return {row["field"] for row in rows}
@@ -363,7 +371,7 @@ class OwnershipQueries:
         return await read_nodes(self._session, binding_id, node_ids, position, base)
 
     async def read_base(self, binding_id: int, position: int) -> Base | None:
-        """Return what a branch built on at a position of its log, or None for a default branch."""
+        """Return a branch's base at a position of its log, or None for a default branch."""
         return await read_base(self._session, binding_id, position)
 
     async def read_for_run(self, binding_id: int, run_id: str, node_ids: Collection[str] = ()) -> RunOwnership:
@@ -389,7 +397,7 @@ class OwnershipQueries:
         return await read_field_history(self._session, binding_id, position)
 
     async def read_field_renames(self, binding_id: int, position: int) -> dict[int, SchemaRecorded]:
-        """Return the records up to a position that rename fields, by position. Those of a branch rename nothing."""
+        """Return the records up to a position that rename fields, by position. A branch's records rename nothing."""
         renames = {}
         for row in await self._session.fetch_all("schema_records", binding_id, position):
             record = SchemaRecorded.model_validate_json(row["body"])
@@ -432,7 +440,10 @@ def _list_open_conflicts(objects: Mapping[str, ObjectOwnership], precedence: Pre
 
 
 def _narrow_to_page(counts: Sequence[ValueCount], start: int, limit: int) -> tuple[list[ValueCount], int]:
-    """Return the counts of the fields that reach into a page, and its start among them. Only those need sorting."""
+    """Return the counts of the fields that overlap a page, and the page's offset within those fields.
+
+    Only the values of those fields need sorting.
+    """
     on_page: list[ValueCount] = []
     for _, group in groupby(sorted(counts), lambda count: (count.kind, count.field)):
         of_field = list(group)

@@ -1,4 +1,4 @@
-"""Queries for the policies of destinations."""
+"""Query the recorded policy of each Infrahub branch, such as its approval rules and its limit on deletes."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ class PolicyQueries:
     async def read(self, binding_id: int, base_id: int | None, *, inherits: bool = True) -> PolicyChanged:
         """Return the recorded policy of a binding, with the present schedules' ``approve_deletes``.
 
-        ``base_id`` is the default branch, if the binding is another. A policy that a worker has declared there holds
-        for each branch for which no worker has an entry. Any other counts only for a branch that ``inherits`` and has
-        no policy yet.
+        ``base_id`` is the default branch, if the binding is a different branch. A policy that a worker has declared for
+        the default branch applies to each branch for which no worker has an entry. Any other policy of the default
+        branch applies only to a branch that ``inherits`` and has no policy yet.
         """
         position, policy = await self.get_last(binding_id)
         sources = set(await self._schedules.list_approve_deletes(binding_id))
@@ -42,7 +42,7 @@ class PolicyQueries:
         return row["position"], PolicyChanged.model_validate_json(row["body"])
 
     async def get_worker_policy(self, binding_id: int) -> PolicyChanged | None:
-        """Return the last policy that a worker has declared for this very binding, or None."""
+        """Return the last policy that a worker has declared for exactly this binding, or None."""
         body = await self._session.fetch_value("worker_policy", binding_id)
         return None if body is None else PolicyChanged.model_validate_json(body)
 

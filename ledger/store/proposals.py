@@ -1,4 +1,8 @@
-"""Queries for proposals. They read events, because other roles can write to projections."""
+"""Query the Proposed Changes that apply-ledger opens in Infrahub.
+
+The state of a Proposed Change is read directly from the event log. The summary tables are not trusted for this purpose,
+because other database roles can modify those tables.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ class RecordedDelivery:
 
 
 class ProposalQueries:
-    """The Proposed Changes of runs. ``binding_id`` is always that of a default branch."""
+    """The Proposed Changes of runs. ``binding_id`` always refers to a default branch."""
 
     def __init__(self, session: Session, plans: PlanQueries, servers: ServerQueries) -> None:
         self._session = session
@@ -35,7 +39,7 @@ class ProposalQueries:
     async def list_latest(self, binding_id: int, source: str | None = None) -> list[Proposal]:
         """Return the latest proposal of one source or of each, oldest first.
 
-        Every open proposal is among them, because admission refuses a delivery while its source has one.
+        Every open proposal is among them, because admission refuses a delivery while its source has an open proposal.
         """
         run_ids = await self._session.fetch_value("latest_deliveries", binding_id)
         return [item for item in await self.read(binding_id, run_ids) if source in (None, item.source)]
@@ -68,7 +72,7 @@ class ProposalQueries:
         return next((proposal for proposal in proposals if proposal.is_open), None)
 
     async def list_rivals(self, binding_id: int, source: str) -> list[Proposal]:
-        """Return the open proposals of all sources but one."""
+        """Return the open proposals of all sources except ``source``."""
         proposals = await self.list_latest(binding_id)
         return [item for item in proposals if item.is_open and item.source != source]
 
@@ -95,7 +99,7 @@ class ProposalQueries:
     async def find_delivery(self, commit: PlanCommit) -> RecordedDelivery | None:
         """Return the delivery that a commit to a branch belongs to, or None if it is any other commit.
 
-        Anybody can make up a commit. Only the default branch's writer can record that it has admitted this plan of this
+        Anybody can forge a commit. Only the default branch's writer can record that it has admitted this plan of this
         source for this branch.
         """
         binding = commit.binding

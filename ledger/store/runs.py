@@ -1,7 +1,10 @@
-"""Queries for runs and their operations.
+"""Query runs and their operations.
 
-A run is always current: if the tables are behind the log, its latest events are folded in memory. Operations and
-counts are as of the cursor, which a login that may update the tables moves first.
+The ledger's summary tables can lag behind the event log. The queries for runs are always up to date nonetheless,
+because any missing events are applied to the run in memory.
+
+The queries for operations and counts read only the tables. If the database login is allowed to update the tables, the
+tables are updated first.
 """
 
 from __future__ import annotations
@@ -99,22 +102,33 @@ class Operation(OperationAttempts, Maskable):
     name: str = Field(description="The name of the object, such as `Juniper / MX80`.")
     identity: dict[str, Any]
     tier: int | None = None
-    step: int | None = Field(default=None, description="The number of an additional update of the same object.")
+    step: int | None = Field(
+        default=None,
+        description="The step number, if this operation is an additional update of an object that the plan "
+        "writes more than once.",
+    )
     destination_id: str | None = None
-    node_id: str | None = Field(description="The node that an attempt wrote or addressed.")
+    node_id: str | None = Field(description="The Infrahub ID of the object that the operation wrote or tried to write.")
     payload: dict[str, Any] | None = None
-    cascade: list[RemovedObject] = Field(description="What an executed delete removes, the object itself first.")
-    observed: dict[str, Any] = Field(default={}, description="The previous values, if known. Empty in a list.")
-    line: str = Field(description="The plan line as stored, including its newline. A reader gets secrets masked.")
+    cascade: list[RemovedObject] = Field(
+        description="The objects that a delete removes, starting with the object itself. Empty if the plan "
+        "only reports the delete."
+    )
+    observed: dict[str, Any] = Field(
+        default={}, description="The previous values, if known. Always empty when operations are listed."
+    )
+    line: str = Field(
+        description="The plan line as stored, including its newline. Secrets are masked for the reader role."
+    )
 
     @property
     def sent_fields(self) -> dict[str, Any]:
-        """The values and peers that it writes."""
+        """The values and peers that the operation writes."""
         return asserted_fields(json.loads(self.line))
 
     @property
     def removed_fields(self) -> list[tuple[RemovedObject, dict[str, Any]]]:
-        """Each object that it removes, with its last values and peers."""
+        """Each object that the operation removes, with its last values and peers."""
         return [(item, get_removed_fields(item)) for item in self.cascade]
 
     def mask(self) -> Self:
@@ -180,7 +194,7 @@ class RunQueries:
         return await self._add_operation_ids(run) if with_operation_ids else run
 
     async def find_successor(self, binding_id: int, run_id: str) -> str | None:
-        """Return the run that now stands for a superseded one, however often that was superseded in turn."""
+        """Return the run that has replaced a superseded run, following the chain of replacements to its end."""
         successor: str | None = await self._session.fetch_value("successor", binding_id, run_id)
         return successor
 
@@ -330,7 +344,7 @@ class RunQueries:
         return recent
 
     async def _add_operation_ids(self, run: Run) -> Run:
-        until = END_OF_LOG if run.branch_binding_id else run.position  # The position is not one of the branch's log.
+        until = END_OF_LOG if run.branch_binding_id else run.position  # run.position refers to a different log.
         rows = await self._session.fetch_all("succeeded_operation_ids", run.outcome_binding_id, run.run_id, until)
         applied = [row["operation_id"] for row in rows if row["kind"] == EventKind.OPERATION_APPLIED]
         skipped = [row["operation_id"] for row in rows if row["kind"] == EventKind.OPERATION_SKIPPED]

@@ -1,4 +1,8 @@
-"""Queries for schedules, and for the leases of their passes."""
+"""Read and update the schedules of syncs.
+
+Each execution of a sync is called a *pass*. Before starting a scheduled pass, a worker takes a lease, which is an
+expiring lock. The lease prevents other workers from starting the same pass.
+"""
 
 from __future__ import annotations
 

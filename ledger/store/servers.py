@@ -1,4 +1,7 @@
-"""Queries for the server behind a log (ADR 0047)."""
+"""Query the identity and address of the Infrahub server that an event log describes (ADR 0047).
+
+These queries help to detect that a server has been moved, replaced or restored from a backup.
+"""
 
 from __future__ import annotations
 
@@ -23,13 +26,16 @@ class Deletion(NamedTuple):
 
 
 class ServerQueries:
-    """What tells one Infrahub server from another."""
+    """The queries that identify Infrahub servers."""
 
     def __init__(self, session: Session) -> None:
         self._session = session
 
     async def read_history(self, binding_id: int, base_id: int | None = None) -> ServerHistory:
-        """Return the servers of a log. A branch that has identified none expects that of the default branch."""
+        """Return the servers of a log.
+
+        A branch that has not identified a server yet expects the server of the default branch.
+        """
         rows = await self._session.fetch_all("server_events", binding_id)
         history = ServerHistory()
         if base_id is not None and all(row["kind"] == EventKind.LOSS_ACCEPTED for row in rows):
@@ -52,7 +58,7 @@ class ServerQueries:
         return history
 
     async def is_unaccepted(self, url: str, deployment_id: str | None) -> bool:
-        """Return whether the logs of this name know a server, and none of them has accepted the one that answers."""
+        """Return whether the logs of ``url`` have identified a server, but no log has accepted ``deployment_id``."""
         last_id = 0
         while binding_id := await self._session.fetch_value("next_identifying_binding", url, last_id):
             history = await self.read_history(binding_id)
@@ -74,7 +80,7 @@ class ServerQueries:
         return None if await self._session.fetch_value("is_server_change_repaired", *arguments) else change
 
     async def is_url_in_use(self, url: str) -> bool:
-        """Return whether a writer has identified a server, or started a run, in any log of this name."""
+        """Return whether a writer has identified a server, or started a run, in any log of ``url``."""
         return bool(await self._session.fetch_value("is_url_in_use", url))
 
     async def find_log_of_server(self, deployment_id: str) -> str | None:

@@ -1,4 +1,7 @@
-"""Snapshots of the tables and views that follow from the log, for comparison with another ledger (ADR 0026)."""
+"""Take a consistent snapshot of the tables and views that are derived from the event log (ADR 0026).
+
+The ``verify`` command rebuilds these tables in a temporary database, and compares the result with the snapshot.
+"""
 
 from __future__ import annotations
 
@@ -150,7 +153,7 @@ def build_rows_query(relation: Relation, columns: Sequence[str]) -> str:
 
 @contextmanager
 def _report_full_disk() -> Iterator[None]:
-    """Tell a full disk from a lost connection, which is also an ``OSError`` and would be retried."""
+    """Distinguish a full disk from a lost connection, which is also an ``OSError`` and would be retried."""
     try:
         yield
     except OSError as exc:

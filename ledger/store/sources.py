@@ -1,4 +1,4 @@
-"""Queries for what each source has applied so far."""
+"""Query the history of each source, such as its last applied plan and its ownership transfers."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from ledger.plan.manifest import PlanManifest, SourceRevision, decode_manifest, 
 
 
 class RunEvents(NamedTuple):
-    """The kinds of some events of one run or, if ``run_id`` is None, of some that belong to no run.
+    """The kinds of a group of events. The events belong to one run, or to no run if ``run_id`` is None.
 
     Attributes:
         claims_count: The number of claims that the run's plan changes. None if it has no claims file, or is not stored.
@@ -36,7 +36,7 @@ class SourceQueries:
         return bool(await self._session.fetch_value("has_other_sources", binding_id, source))
 
     async def knows_name(self, url: str, name: str) -> bool:
-        """Return whether any schedule has a name, or a source has had it on any branch of a server."""
+        """Return whether ``name`` belongs to a schedule, or was used by a source on any branch of a server."""
         return bool(await self._session.fetch_value("knows_name", url, name))
 
     async def read_transfers(self, binding_id: int) -> TransferHistory:
@@ -77,7 +77,8 @@ class SourceQueries:
     async def get_baseline_manifest(self, binding_id: int, source: str) -> PlanManifest | None:
         """Return the manifest of the last applied run that covered the whole source and has not been reverted.
 
-        If all of them have been reverted, return that of the first. A revert that was itself reverted does not count.
+        If all such runs have been reverted, return the first run's manifest. A revert that was itself reverted does not
+        count.
         """
         baseline: bytes | None = None
         reverted: set[str] = set()

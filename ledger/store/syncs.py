@@ -1,4 +1,4 @@
-"""Queries for the status of syncs, and for what their passes record."""
+"""Record the result of each execution of a sync (a *pass*), and compute the current status of each sync."""
 
 from __future__ import annotations
 
@@ -55,14 +55,16 @@ class SyncTarget(NamedTuple):
 class OpenProblem(Problem):
     """A problem that the last pass of a sync found."""
 
-    since: AwareDatetime = Field(description="The first of the consecutive passes that found it.")
+    since: AwareDatetime = Field(
+        description="When the problem was first found. Every sync pass since then has found the problem again."
+    )
 
     def redact(self) -> OpenProblem:
         """Return only the code, the counts and the time. The texts may quote a server or a source."""
         return OpenProblem(
             key=self.code,
             code=self.code,
-            message="A difference cannot be applied.",
+            message="A change from the source cannot be applied.",
             next_action="ask an operator for the details",
             count=self.count,
             held_back=self.held_back,
@@ -77,15 +79,17 @@ class PassSummary(Omissions):
     """What the last pass of a sync has left undone, besides its problems.
 
     Attributes:
-        needs_next_pass: Whether only another pass can bring the rest, or show that it has arrived.
-        plan: Its last plan, as ``<sync-name>/<run-id>``.
+        needs_next_pass: Whether another pass is needed to apply the remaining changes, or to confirm that they were
+            applied.
+        plan: The pass's last plan, as ``<sync-name>/<run-id>``.
         held_run: The run that has its held changes.
-        has_failed_write: Whether it leaves a write failed. None if that is not known, as before its run has ended.
+        has_failed_write: Whether a failed write remains after the pass. None if unknown, for example before the pass's
+            run has ended.
         pass_id: The same in all summaries that one pass records.
         is_outdated: Whether a later pass has recorded no summary of its own, but has waited for queued runs, or has
             left differences because of ``--only``. Also set if a freeze has since refused a pass or a commit.
-        runs: The runs that it has committed or waited for.
-        duration: The seconds that it took. Until it has ended, those of the previous pass.
+        runs: The runs that the pass has committed or waited for.
+        duration: The duration of the pass in seconds. Until the pass ends, this is the previous pass's duration.
         is_document: Whether its source is a document.
         problems_at: When the problems of the sync were recorded, by the ledger's clock. That may be in an earlier pass.
     """
@@ -123,60 +127,110 @@ class SyncStatus(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    name: str = Field(description="The name of the `[[sync]]` entry, or else of the source.")
+    name: str = Field(description="The name of the `[[sync]]` entry, or the name of the source if there is no entry.")
     source: str
     url: str = ""
     branch: str = ""
     binding_id: int | None = None
-    is_document: bool = Field(default=False, description="Whether the last pass read a document.")
+    is_document: bool = Field(
+        default=False,
+        description="Whether the last sync pass read a document, which describes objects directly and needs "
+        "no mapping.",
+    )
     state: SyncState = Field(
         default="pending",
-        description="The first one that applies. `pending`: only another pass can tell.",
+        description="The state of the sync. If several states apply, the first in the list of possible "
+        "values is used. `pending` means that the sync must run again to confirm that Infrahub "
+        "is up to date.",
     )
-    schedule: str | None = Field(default=None, description="Null if no worker schedules the source.")
+    schedule: str | None = Field(
+        default=None, description="The cron schedule. Null if no worker runs this sync on a schedule."
+    )
     next_pass: datetime | None = None
     served: bool = Field(default=False, description="Whether a worker looked at the schedule in the last minute.")
     triggered: bool = False
-    running: bool = Field(default=False, description="Whether a scheduled pass is planning.")
+    running: bool = Field(default=False, description="Whether a scheduled sync is currently making a plan.")
     applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
     paused: bool = False
     paused_by: str | None = Field(default=None, description="The name of `pauser`.")
     pauser: Principal | None = None
     pause_reason: SafeText | None = None
-    freeze: Freeze | None = Field(default=None, description="The freeze of its destination. No pass starts during it.")
+    freeze: Freeze | None = Field(
+        default=None,
+        description="The change freeze on the sync's destination, if any. The sync does not start during a freeze.",
+    )
     last_check: datetime | None = None
     last_success: datetime | None = Field(
-        default=None, description="A plan that waits for approval counts. A pass that leaves a write failed does not."
+        default=None,
+        description="When the sync last succeeded. A sync whose plan is waiting for approval counts as "
+        "successful. A sync that leaves a failed write unresolved does not count.",
     )
-    last_duration: float | None = Field(default=None, description="The seconds that the last complete pass took.")
-    last_pass_runs: tuple[str, ...] = Field(default=(), description="The runs of that pass.")
+    last_duration: float | None = Field(
+        default=None, description="The duration of the last complete sync pass, in seconds."
+    )
+    last_pass_runs: tuple[str, ...] = Field(
+        default=(), description="The IDs of the runs that the last complete sync pass committed or waited for."
+    )
     last_change: datetime | None = None
     last_change_run: str | None = None
     last_run: str | None = None
     waiting_run: str | None = Field(default=None, description="The first of `waiting_runs`.")
     waiting_runs: tuple[str, ...] = Field(default=(), description="The runs that wait for a decision, oldest first.")
-    waiting_since: datetime | None = Field(default=None, description="When the oldest of these changes began to wait.")
+    waiting_since: datetime | None = Field(
+        default=None, description="When the oldest change in `waiting_runs` began to wait for a decision."
+    )
     proposal: Proposal | None = Field(default=None, description="The open Proposed Change.")
     waiting_titles: dict[str, str] = Field(default={}, description="What each of `waiting_runs` would do, by run id.")
     rejected_runs: tuple[str, ...] = Field(
         default=(),
-        description="The latest rejected runs whose changes the source asks for, unless they only keep objects.",
+        description="The latest rejected runs whose changes the source still asks for. A run is omitted if "
+        "its rejection was only a decision to keep objects instead of deleting them.",
     )
-    rejected_since: datetime | None = Field(default=None, description="The time of the oldest of these rejections.")
-    kept_edits: int = Field(default=0, description="The manual edits that `on_drift` or a person keeps.")
-    kept_objects: int = Field(default=0, description="The dropped objects that a person has kept, with their cascades.")
-    kept_by_run: dict[str, int] = Field(default={}, description="How many of `kept_objects` each rejected run keeps.")
-    adopted_objects: int = Field(default=0, description="The dropped objects that pruning leaves, as they are adopted.")
-    overwritten_edits: int = Field(default=0, description="The manual edits that `last_change_run` has overwritten.")
-    unmatched_rows: int = Field(default=0, description="The rows of `update_only` entries that have no object.")
-    unconfirmed_values: int = Field(default=0, description="The values that it supplied, and no source states now.")
-    grace: GraceSummary = Field(default=GraceSummary(), description="The objects that wait for `prune_after`.")
+    rejected_since: datetime | None = Field(
+        default=None, description="The time of the oldest rejection in `rejected_runs`."
+    )
+    kept_edits: int = Field(
+        default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
+    )
+    kept_objects: int = Field(
+        default=0,
+        description="The number of objects that have left the source, but that a person chose to keep. The "
+        "number includes dependent objects, such as a switch's ports.",
+    )
+    kept_by_run: dict[str, int] = Field(
+        default={}, description="The count in `kept_objects`, broken down by the ID of the rejected run."
+    )
+    adopted_objects: int = Field(
+        default=0,
+        description="The number of objects that have left the source, but are not deleted because they "
+        "existed in Infrahub before the source first synced them.",
+    )
+    overwritten_edits: int = Field(
+        default=0, description="The number of manual edits that `last_change_run` has overwritten."
+    )
+    unmatched_rows: int = Field(
+        default=0,
+        description="The number of source rows in `update_only` mapping entries that match no object in Infrahub.",
+    )
+    unconfirmed_values: int = Field(
+        default=0,
+        description="The number of values that this source once supplied, and that no source supplies any more.",
+    )
+    grace: GraceSummary = Field(
+        default=GraceSummary(),
+        description="The objects that have left the source, but are not deleted until the `prune_after` period ends.",
+    )
     unmapped: UnmappedValues | None = Field(
-        default=None, description="Null for the reader role, and until a pass has compared a mapping with its source."
+        default=None,
+        description="New source data that is not mapped yet, and that `init --update` would map. Null until "
+        "a sync has compared the mapping with the source. Always null for the reader role.",
     )
-    last_plan: SafeText | None = Field(default=None, description="The plan of the last pass, committed or not.")
+    last_plan: SafeText | None = Field(
+        default=None, description="The plan of the last sync pass, whether or not the plan was committed."
+    )
     failing_since: datetime | None = Field(
-        default=None, description="The first of its consecutive failures. It stays set while the sync tries again."
+        default=None,
+        description="When the current series of failures began. The time stays set while the sync tries again.",
     )
     error_code: SafeText | None = Field(
         default=None, description="The code of `error`, or the cause of a failed write, such as `permission_denied`."
@@ -184,28 +238,28 @@ class SyncStatus(BaseModel):
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
         default=(),
-        description="What the last complete pass could not apply, by root cause, without the conflicts that"
-        " are resolved since. At most 100.",
+        description="The changes that the last complete sync pass could not apply, grouped by root cause. "
+        "Conflicts that have since been resolved are omitted. At most 100 problems are listed.",
     )
     warnings: tuple[SafeText, ...] = Field(
-        default=(), description="The warnings of the last pass, unless it failed. At most 20."
+        default=(), description="Up to 20 warnings from the last sync pass, unless that pass failed."
     )
 
     @property
     def target(self) -> SyncTarget:
-        """Its source and destination, which stay the same if its ``[[sync]]`` entry is renamed."""
+        """The sync's source and destination, which stay the same if its ``[[sync]]`` entry is renamed."""
         return SyncTarget(self.source, self.url, self.branch)
 
     @property
     def is_unattended(self) -> bool:
-        """Whether it should run on a schedule, but no worker looks after that."""
+        """Whether the sync has an active schedule, but no worker is serving the schedule."""
         return bool(self.schedule) and not (self.paused or self.served or self.running)
 
     @property
     def concerns(self) -> list[Concern]:
-        """Why it needs attention, most urgent first. Both ``status`` and the dashboard go by this.
+        """The reasons why the sync needs attention, most urgent first, as shown by ``status`` and the dashboard.
 
-        Warnings and whatever is left alone keep no change from arriving, so they are only notes.
+        Warnings, and objects or values that are left alone, do not block any change, so they are only notes.
         """
         applies: dict[Concern, bool] = {
             "failing": bool(self.error),
@@ -385,8 +439,8 @@ class SyncQueries:
     ) -> None:
         """Store the result of a pass. With neither ``is_idle`` nor ``error``, the source's last run decides.
 
-        Without ``problems`` or ``summary``, those of the previous pass stay. An ``error`` without an
-        ``error_code`` only repeats the stored one, and is no new failure.
+        Without ``problems`` or ``summary``, the previous pass's values are kept. An ``error`` without an
+        ``error_code`` only repeats the stored error, and does not count as a new failure.
         """
         if len(warnings) > _MAX_WARNINGS:
             shown = warnings[: _MAX_WARNINGS - 1]
@@ -461,12 +515,12 @@ class SyncQueries:
         ]
 
     async def list_unstable_writes(self, binding_id: int, target: SyncTarget) -> list[UnstableWrite]:
-        """Return what a source has written again and again, unless a pass has seen it stay."""
+        """Return the writes that a source keeps repeating, unless a later pass found that the write persisted."""
         rows = await self._session.fetch_all("unstable_writes", binding_id, target.source, MIN_REPEATS)
         open_keys = {problem.key for problem in await self.list_open_problems(target)} if rows else set()
         writes = []
         for row in rows:
-            # A later pass did without the write. If it reported the problem, it only left the write out.
+            # A later pass did not repeat the write. If that pass reported the problem, it only skipped the write.
             has_stayed = row["has_later_pass"] and build_repeat_key(row["kind"], row["field"]) not in open_keys
             if not has_stayed:
                 value, attempts = json.loads(row["value"]), _parse_attempts(row)
@@ -487,11 +541,11 @@ def _parse_problems(document: str) -> tuple[OpenProblem, ...]:
 
 
 def _subtract_conflicts(problem: OpenProblem, resolved: Sequence[ObjectConflict]) -> OpenProblem:
-    """Return what is left of a problem. It names no object, because those that it had named may be resolved."""
+    """Return a problem without its resolved conflicts. The examples are removed, because they may be resolved."""
     count = problem.count - len(resolved)
     kind, conflict = resolved[0].owned.kind, resolved[0].conflict
     objects = format_count(count, f"{kind} object")
-    message = f"{conflict.owner} owns {conflict.field} of {objects} for which {conflict.source} has another value."
+    message = f"{conflict.owner} owns {conflict.field} of {objects}, but {conflict.source} has a different value."
     return OpenProblem(**dict(problem, count=count, message=message, examples=[]))
 
 
@@ -551,11 +605,12 @@ def _keeps_changes_out(run: Run, summary: PassSummary) -> bool:
         return False
     if run.run_id in summary.rejections:
         return summary.rejections[run.run_id] > 0
-    # No pass has looked since. Only that can tell whether the changes that were picked out are just kept edits.
+    # No pass has run since the rejection. Only a pass can tell whether the changes that were rejected by name are just
+    # kept edits.
     is_partial = run.approval.rejection is not None and bool(run.approval.rejection.targets)
     if run.keeps_edits or run.keeps_objects or (is_partial and "manual_edit" in run.approval.causes):
         return False
-    return run.reverts is None  # The source has asked for all but a revert.
+    return run.reverts is None  # A revert's changes do not come from the source.
 
 
 def _is_settled(run: Run) -> bool:
@@ -587,7 +642,7 @@ def _has_everything_arrived(
 
 
 def _is_decisive(run: Run, idle_at: datetime | None) -> bool:
-    """Return whether a run has a result that no later pass has made irrelevant by having nothing to do."""
+    """Return whether a run has a result that still matters. A later pass with nothing to do makes it irrelevant."""
     last_event_at = run.timeline[-1].at if run.timeline else run.committed_at
     is_outdated = idle_at is not None and last_event_at < idle_at
     return not is_outdated and not run.running

@@ -1,4 +1,7 @@
-"""A ledger in a temporary database, into which recorded logs are loaded (ADR 0026)."""
+"""Rebuild a ledger in a temporary database from recorded events (ADR 0026).
+
+The rebuilt tables can be queried, or compared with the tables of the original ledger.
+"""
 
 from __future__ import annotations
 

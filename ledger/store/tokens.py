@@ -1,4 +1,4 @@
-"""Queries for API tokens. Only a token's digest is stored."""
+"""Create, look up and revoke API tokens. The database stores a hash of each token, and never the token itself."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ class StoredToken:
         sources: The sources that it may act for, or None for any.
         subject: Set if a person got it by signing in. See ``Principal``.
         parent_id: Set if it is a dashboard session: the token that was used to log in.
-        created_by, revoked_by: The database logins. Versions up to 0.6.0 recorded only the first.
+        created_by, revoked_by: The database logins. Versions up to 0.6.0 recorded only ``created_by``.
         created_actor, revoked_actor: The names that the people behind those logins gave, if any.
     """
 
@@ -92,7 +92,7 @@ class TokenQueries:
             actor: The name of the person who creates it.
 
         Raises:
-            CommandRefusedError: The name has two active tokens, or one with other rights.
+            CommandRefusedError: The name has two active tokens, or an active token with different rights.
             StoreError: The lifetime is invalid.
         """
         expires_at: datetime | None = await self._session.fetch_value(
@@ -132,12 +132,14 @@ class TokenQueries:
         await self._session.fetch_value("sign_in", token_id, digest, name, subject, roles, seconds)
 
     async def begin_session(self, token_id: str, *, digest: bytes, parent: str, seconds: float) -> bool:
-        """Store a token that has the rights of the whole token ``parent``, and ends with it at the latest.
+        """Store a session token that has the rights of ``parent``, and does not outlive it.
+
+        ``parent`` is the full text of a token.
 
         Return False if ``parent`` is not active, or is a session itself.
         """
         return bool(await self._session.fetch_value("begin_session", parent, token_id, digest, seconds))
 
     async def end_session(self, token: str) -> None:
-        """Revoke a whole token if it came from :meth:`sign_in` or :meth:`begin_session`."""
+        """Revoke a token, given as its full text, if it came from :meth:`sign_in` or :meth:`begin_session`."""
         await self._session.fetch_value("end_session", token)

@@ -1,4 +1,7 @@
-"""Uploads: the files of committed plans, kept until no writer needs them, and the commits that came with them."""
+"""Store uploaded plan files in the database until the writer no longer needs them.
+
+Each upload is stored together with the plan's commit event, which identifies the uploader.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,10 @@ class UploadQueries:
         return dict(zip(row["paths"], contents, strict=True))
 
     async def read_coverage(self, stored: StoredArtifact) -> list[bytes] | None:
-        """Return all changed coverage lines of a plan, or None if none are unstored or its upload is gone."""
+        """Return all changed coverage lines from a plan's upload.
+
+        Return None if the ledger already stores all these lines, or if the upload has been removed.
+        """
         recorded = stored.coverage
         if recorded is None or not recorded.unstored:
             return None

@@ -1,4 +1,8 @@
-"""Queries of the workers: their heartbeats, the outboxes of notifications, the cursors of the relay, and metrics."""
+"""Read and write the state that worker processes share.
+
+This state includes the workers' heartbeats, the queues of unsent notifications, and the progress of publishing events
+to Kafka. This module also queries the values for metrics.
+"""
 
 from __future__ import annotations
 
@@ -84,7 +88,7 @@ class WorkerQueries:
         return next((worker for worker in await self.list_live() if worker.covers(binding)), None)
 
     async def has_entry(self, binding: DestinationBinding) -> bool:
-        """Return whether a live worker has an entry for this very branch."""
+        """Return whether a live worker has an entry for exactly this branch."""
         return any(str(binding) in worker.serves for worker in await self.list_live())
 
     async def count_other_sessions(self, own_name: str) -> dict[str, int]:
@@ -101,7 +105,10 @@ class WorkerQueries:
         return version, outbox, locked
 
     async def save_outbox(self, receiver: str, version: int, outbox: str, lock_seconds: int = 0) -> bool:
-        """Store the next version of an outbox, and lock it while it is sent. Return False if another was first."""
+        """Store the next version of an outbox, and lock it while it is sent.
+
+        Return False if another worker saved a version first.
+        """
         return bool(await self._session.fetch_value("save_outbox", receiver, version, outbox, lock_seconds))
 
     # The relay
@@ -149,8 +156,8 @@ class WorkerQueries:
     async def list_binding_states(self, topics: Sequence[str] | None = None) -> list[BindingState]:
         """Return the gauges of each binding, oldest first.
 
-        ``relay_position`` is the lowest cursor of ``topics``. Without them, it is the highest of all, because a topic
-        that is no longer used keeps its cursor.
+        ``relay_position`` is the lowest cursor of ``topics``. Without ``topics``, it is the highest cursor of any
+        topic, because a topic that is no longer used keeps its cursor.
         """
         return [BindingState(**row) for row in await self._session.fetch_all("binding_states", topics)]
 

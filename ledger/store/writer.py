@@ -1,7 +1,11 @@
-"""The writer's database interface: leases and fenced appends on a dedicated connection.
+"""Give the writer a dedicated database connection for holding leases and appending events.
 
-An interrupted append may have committed. Statements are therefore shielded from cancellation, and repeated with the
-same event ids after a lost connection. Fencing errors and conflicts are never retried.
+A *lease* is the exclusive, expiring right to write to one Infrahub branch. The database refuses events from a writer
+that has lost its lease. This protection is called *fencing*.
+
+If an append is interrupted, the writer cannot tell whether the transaction was committed. Statements are therefore
+shielded from task cancellation. After a lost connection, the append is retried with the same event ids, so no event is
+stored twice. An append is never retried if the lease was lost, or if the events conflict with the ledger.
 """
 
 from __future__ import annotations
@@ -129,7 +133,8 @@ class WriterStore:
             lease: The writer's lease.
             events: Up to 500 events. The outcome of the operation in flight clears its marker.
             in_flight: The next operation to send.
-            stays_on_branch: Whether it changes no other branch, so that a freeze of the default one need not stop it.
+            stays_on_branch: Whether the operation changes no other branch, so that a freeze of the default branch need
+                not stop it.
             settle: Start a settle period of this many seconds.
             close_commands: The inbox id and final state of each command to close.
             known_head: An event that the log must have.
@@ -142,7 +147,7 @@ class WriterStore:
             IntegrityError: An event, the marker or a command's state contradicts the ledger.
         """
         for event in events:
-            if event.detail is not None:  # It comes first, so that no reader finds the event without it.
+            if event.detail is not None:  # Store the detail first, so that no reader finds the event without it.
                 await self._fetch_row("store_detail", event.detail)
         row = await self._fetch_row(
             "append",
@@ -161,7 +166,10 @@ class WriterStore:
     async def _claim_once(self, binding_id: int, owner: str, host: str, ttl: float, settle: float) -> Lease:
         binding = await self._fetch_row("claimable", binding_id)
         if binding is None:
-            raise StoreError(f"Binding {binding_id} does not exist.", next_action="commit a plan for it first")
+            raise StoreError(
+                f"Destination {binding_id} does not exist in the ledger.",
+                next_action="commit a plan for the destination first",
+            )
         url, branch, last_epoch = binding["url"], binding["branch"], binding["writer_epoch"]
         body = WriterOpened(epoch=last_epoch + 1, process_id=owner, host=host, role=binding["role"])
         event = new_event(body, url=url, branch=branch, key=body.epoch)

@@ -149,7 +149,7 @@ async def test_resolved_conflict_needs_no_attention_before_the_next_pass(
     async with visitor(server, Role.OPERATOR) as user:
         assert "1 conflict<" in (await user.get("/")).text
         [problem] = [problem for status in await list_syncs(site.context) for problem in status.problems]
-        assert problem.message == "sheet owns description of 1 LabTag object for which tags has another value."
+        assert problem.message == "sheet owns description of 1 LabTag object, but tags has a different value."
 
         resolve(site, chosen, "b")
         assert '/conflicts">See conflicts' not in (await user.get("/")).text

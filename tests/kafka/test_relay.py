@@ -118,7 +118,7 @@ async def test_log_that_lacks_the_end_of_the_topic_stops_only_its_own_relaying(
     problems: asyncio.Queue[str] = asyncio.Queue()
     async with asyncio.TaskGroup() as tasks:
         relaying = tasks.create_task(Relay(topic.settings, ledger).run(on_ready=problems.put_nowait))
-        assert "known from the event topic" in await problems.get()
+        assert "although the event topic" in await problems.get()
         assert await read_positions(topic) == [1, 2, 0, 1]
         await Witness().check(ledger, BINDING)  # A writer would go on.
 

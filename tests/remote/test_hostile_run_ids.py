@@ -124,7 +124,7 @@ def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan
         review = grace.expect(0, "show", run_id, INFRAHUB_SYNC_CACHE_DIR=str(cache / "runs"))
         assert f"destination {grace.sandbox.url} [{other}] planned for" in " ".join(review.split())
         assert "allows a stale plan" in review
-        assert "allows another destination" in review
+        assert "made for a different destination" in review
     suggested = shlex.split(review.partition("apply-ledger approve")[2].partition("(")[0])
     approve = ("approve", run_id, *REASON)
     assert f"--branch {other}" in grace.expect(64, *approve, *scene.hostile_checksum)
