@@ -89,7 +89,10 @@ async def notice_endings(
                 "This database login cannot record that in the ledger.",
                 next_action="make sure that a worker is running, then try again",
             )
-        context.reporter.info(f"Waiting until the ledger records that branch '{name}' was merged, deleted or closed.")
+        context.reporter.info(
+            f"Waiting until the ledger records that branch '{name}' was merged or deleted, "
+            "or that its Proposed Change was closed."
+        )
 
     infrahub = infrahub or build_infrahub_settings(context.settings, destination)
     # The destination's own branch may be the one that is gone.
