@@ -105,7 +105,7 @@ def _refuse_other_delivery(policy: Policy, repeated: Run) -> None:
     if policy.deliver != repeated.policy.deliver:
         how = "to write directly" if repeated.policy.deliver == "direct" else "as a Proposed Change"
         raise RefusalError(
-            f"Run {repeated.run_id} was committed {how}, and repeating it cannot change that.",
+            f"Run {repeated.run_id} was committed {how}, so it can only be repeated in the same way.",
             checked=f"the delivery of run {repeated.run_id}",
             expected=repeated.policy.deliver,
             found=policy.deliver,

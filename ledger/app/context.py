@@ -226,7 +226,7 @@ def ledger_exists(settings: Settings) -> bool:
 def _require_database_access(settings: Settings) -> None:
     if settings.server is not None and settings.dsn is None:
         raise ConfigurationError(
-            f"This command needs the ledger's database, but only its server {settings.server} is configured.",
+            f"This command needs the ledger's database, but only the API server {settings.server} is configured.",
             next_action="ask the ledger's administrator to run it, or set APPLY_LEDGER_DSN",
         )
 

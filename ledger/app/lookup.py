@@ -140,10 +140,10 @@ def _list_saved_run_ids(root: Path, ending: str, sync: str) -> set[str]:
 
 
 def _advise_on_ambiguity(ending: str, run_ids: Collection[str]) -> str:
-    advice = "give a longer ending, or the whole ID"
+    advice = "give more characters from the end of the run ID, or the whole ID"
     if ending in run_ids:
         advice += (
-            f"; for the run whose whole ID is {ending!r}, put <sync-name>/ in front, use the dashboard,"
+            f"; for the run whose whole ID is {ending!r}, prefix the ID with <sync-name>/, use the dashboard,"
             " or pass --expected-checksum to `approve`, `apply` or `commit`"
         )
     return advice

@@ -118,7 +118,7 @@ class SyncSettings(BaseModel):
         if (self.config_file is None) == (self.document is None):
             raise ValueError("a [[sync]] entry needs either config_file or document")
         if self.document is not None and not self.name:
-            raise ValueError("a document needs a name, which identifies the source that owns its values")
+            raise ValueError("a document needs a name, which is recorded as the owner of the document's values")
         if self.document is None and self.url:
             raise ValueError("url does not apply to a config_file")
         if self.prune_adopted and self.document is not None:

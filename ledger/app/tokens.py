@@ -104,7 +104,7 @@ class Caller:
         if self.sources is not None:
             raise ForbiddenError(
                 f"{self.principal} acts only for {', '.join(sorted(self.sources))}, and so may not {action}.",
-                next_action="use a token that is not bound to a source",
+                next_action="use a token that is not restricted to particular sources",
             )
 
 
@@ -220,7 +220,7 @@ async def _report_predecessor(context: Context, ledger: Ledger, token_id: str) -
         for other in await ledger.tokens.list_all():
             if created is not None and created.is_interchangeable(other):
                 context.reporter.info(
-                    f"The earlier token of this name stays valid. Once it is replaced, run"
+                    f"The earlier token with this name stays valid. After you switch to the new token, run"
                     f" `apply-ledger token revoke {other.token_id}`."
                 )
 

@@ -76,7 +76,9 @@ async def resolve_lower_bound(ledger: Ledger, row: BindingRow, bound: Bound | No
 
 def _reject_compact_date(row: BindingRow, position: int) -> None:
     if position > row.head_position and _COMPACT_DATE.fullmatch(str(position)):
-        raise UsageError(f"The log has no position {position}.", next_action="write a date with dashes: 2026-11-29")
+        raise UsageError(
+            f"The log has no position {position}.", next_action="if you meant a date, write it with dashes: 2026-11-29"
+        )
 
 
 async def _count_events(ledger: Ledger, row: BindingRow, timestamp: datetime, *, inclusive: bool) -> int:

@@ -105,12 +105,17 @@ class FieldChange(Maskable):
     is_old_checked: bool = Field(
         description="Whether `old` was verified. False if `old` is unknown, or was taken from the plan without a check."
     )
-    edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
-    choice: Signoff | None = Field(default=None, description="Who resolved a conflict in favour of `new`, and why.")
-    source_edits: list[SourceEdit] = Field(
-        default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
+    edit_author: EditAuthor | None = Field(
+        default=None, description="Who set the `old` value by hand, according to the plan."
     )
-    peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `new`, where known.")
+    choice: Signoff | None = Field(
+        default=None, description="Who resolved a conflict in favour of the `new` value, and why."
+    )
+    source_edits: list[SourceEdit] = Field(
+        default_factory=list,
+        description="Who changed the source row, as reported by the source. The oldest edit is first.",
+    )
+    peer_ids: list[str | None] | None = Field(description="The node ID of each linked object in `new`, where known.")
     confirmed: bool = Field(description="False if it is not known whether the write had an effect.")
     source: str
     run_id: str
@@ -121,7 +126,8 @@ class FieldChange(Maskable):
     committer: Principal
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who accepted the changes after a safety check held them. This does not count as an approval."
+        description="Who let the changes proceed after a safety check blocked them."
+        " This decision does not satisfy an approval rule."
     )
     approval_reason: str | None = Field(
         default=None, description="The reason that was given for approving or accepting the changes."

@@ -51,7 +51,7 @@ REASON_LABELS: Mapping[OwnerReason, str] = {
     "taken": "owner, took it over",
 }
 UNCONFIRMED_ADVICE = (
-    "To clear such a value, remove it in Infrahub, or give its source a row with a blank in that field."
+    "To clear such a value, remove it in Infrahub, or make its source supply the row with that field blank."
 )
 
 
@@ -60,7 +60,7 @@ class FieldClaim(View):
 
     source: str
     value: Any = Field(description="The source's value. It is masked if the field's name suggests a secret.")
-    peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
+    peer_ids: list[str] | None = Field(description="The node ID of each linked object in `value`.")
     status: ClaimStatus = Field(
         description="The status of the source's value. `merged`: the field is a list of linked objects, which has no"
         " single owner. `silent`: the source no longer supplies the value. `open`, `overruled`, `prevails`"
@@ -80,9 +80,10 @@ class UnconfirmedValue(View):
     value: Any = Field(
         description="The value that the source last supplied. It is masked if the field's name suggests a secret."
     )
-    peer_ids: list[str] | None = Field(description="The node ID of each peer in `value`.")
+    peer_ids: list[str] | None = Field(description="The node ID of each linked object in `value`.")
     since: datetime | None = Field(
-        description="When the last source stopped supplying the value. Null if a branch inherits the value."
+        description="When the last source stopped supplying the value."
+        " Null if this branch inherited the value from the default branch."
     )
 
 

@@ -41,7 +41,7 @@ class EvidenceEnd(NamedTuple):
         """Raise ``NotFoundError`` if a period starts after the evidence ends, as it would seem to have no changes."""
         if start is not None and not self.covers(start):
             raise NotFoundError(
-                f"The period starts after the evidence ends. {self.describe()}",
+                f"The requested period starts after the end of the available history. {self.describe()}",
                 next_action="choose an earlier period, or make a new export when the period is over",
             )
 
@@ -61,7 +61,7 @@ def get_export_end(verification: VerifyReport) -> EvidenceEnd:
         return EvidenceEnd(position, datetime.fromisoformat(verification.signed_at), "when the exported log was signed")
     if verification.head_recorded_at is None:
         raise NotFoundError("The export has no events.", next_action="export a destination that has runs")
-    cause = "the time of the export's last event, which no trusted key has signed"
+    cause = "the time of the export's last event. No trusted key has signed that event"
     return EvidenceEnd(position, verification.head_recorded_at, cause)
 
 

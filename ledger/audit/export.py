@@ -324,7 +324,7 @@ def _check_plan_folders(log_folders: Sequence[Path], report: VerifyReport) -> No
         unverified.update(plan for plan in log.glob("plans/*/") if plan.name not in run_ids or not _read_plan(plan))
     for path in sorted(unverified):
         name = shorten_text(str(path.relative_to(export)))
-        report.add_problem(Check.PLANS, None, f"The folder {name} is incomplete, or the log does not name it.")
+        report.add_problem(Check.PLANS, None, f"The folder {name} is incomplete, or the log does not refer to it.")
 
 
 def _require_plain_files(folder: Path) -> None:
@@ -398,5 +398,5 @@ def _decode_event_line(line: bytes) -> StoredEvent:
     event = _EVENT_ADAPTER.validate_python(record)
     # An extra key, a repeated key or another spelling could show a reader something that the hash does not cover.
     if encode_event_line(event) != line:
-        raise ValueError("the line is not the encoding of its event")
+        raise ValueError("the line is not in the exact format that an export uses")
     return event

@@ -73,7 +73,11 @@ _PEER_SCHEMA = {
 _VALUE_SCHEMAS = [
     _PEER_SCHEMA,
     {"title": "Peers", "description": "A relationship of cardinality many.", "type": "array", "items": _PEER_SCHEMA},
-    {"title": "Empty", "description": "An attribute without a value, or a single link without a peer.", "type": "null"},
+    {
+        "title": "Empty",
+        "description": "An attribute without a value, or a relationship of cardinality one without a linked object.",
+        "type": "null",
+    },
     {"title": "Attribute", "description": "Any other JSON value."},
 ]
 _FieldValue = Annotated[Any, WithJsonSchema({"anyOf": _VALUE_SCHEMAS})]
@@ -110,7 +114,7 @@ class ObjectChange(View):
         " object.",
     )
     source_edits: list[SourceEdit] = Field(
-        default=[], description="Who changed the row in the source, according to the source."
+        default=[], description="Who changed the source row, as reported by the source."
     )
 
 
@@ -119,7 +123,8 @@ class FeedMessage(View):
 
     id: uuid.UUID = Field(description="A message that is delivered again has the same id.")
     subject: str = Field(
-        description="Identifies the operation or the run, together with `url`. The subject stays the same after a"
+        description="Together, `subject` and `url` identify the operation or the run."
+        " The subject stays the same after a"
         " merge."
     )
     revision: Position = Field(
@@ -135,7 +140,8 @@ class FeedMessage(View):
     committer: Principal
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who accepted the changes after a safety check held them. This does not count as an approval."
+        description="Who let the changes proceed after a safety check blocked them."
+        " This decision does not satisfy an approval rule."
     )
     reason: str = Field(description=f"The reason for the run, truncated to {_MAX_REASON_LENGTH:,} characters.")
     approval_reason: str | None = Field(
@@ -152,7 +158,8 @@ class Part(View):
         description="The SHA-256 digest of the concatenated `text` of all parts. Every part has the same digest."
     )
     text: str = Field(
-        description="A fragment of a JSON object. Concatenate the fragments in order to get the fields that were left"
+        description="A fragment of a JSON object. When joined in sequence,"
+        " the fragments contain the fields that were left"
         " empty in the message."
     )
 
@@ -161,7 +168,7 @@ class OperationMessage(ObjectChange, FeedMessage):
     """An operation and its checked outcome. `before` and `after` are both null if it failed or was skipped."""
 
     operation_id: str
-    attempt: int = Field(description="The attempt that decides the outcome.")
+    attempt: int = Field(description="The number of the attempt whose result is reported in `outcome`.")
     outcome: Outcome = Field(
         description="The result of the operation. `unknown`: the write may or may not have been applied. `skipped`: a"
         " delete was recorded but not executed."
@@ -174,10 +181,12 @@ class OperationMessage(ObjectChange, FeedMessage):
         default=None, description="The error message, including Infrahub's reason. Secrets are masked."
     )
     choices: dict[str, Signoff] = Field(
-        default={}, description="Who resolved a conflict in favour of the written value, and why, by field."
+        default={}, description="For each field, who resolved a conflict in favour of the written value, and why."
     )
     cascade: list[ObjectChange] = Field(default=[], description="The other objects that a delete removed or unlinked.")
-    merge: RecordedMerge | None = Field(description="The merge that brought the write here from another branch.")
+    merge: RecordedMerge | None = Field(
+        description="The merge that brought the change into this branch from another branch."
+    )
     part: Part | None = Field(default=None, description="Set if the values are spread over several messages.")
 
 

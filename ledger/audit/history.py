@@ -72,9 +72,13 @@ class ValueChange(View):
     is_old_checked: bool = Field(
         description="Whether `old` was verified. False if `old` is unknown, or was taken from the plan without a check."
     )
-    edit_author: EditAuthor | None = Field(default=None, description="Who set `old` by hand, according to the plan.")
-    choice: Signoff | None = Field(default=None, description="Who resolved a conflict in favour of `new`, and why.")
-    peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each peer in `new`.")
+    edit_author: EditAuthor | None = Field(
+        default=None, description="Who set the `old` value by hand, according to the plan."
+    )
+    choice: Signoff | None = Field(
+        default=None, description="Who resolved a conflict in favour of the `new` value, and why."
+    )
+    peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each linked object in `new`.")
     link: Literal["added", "removed"] | None = Field(
         default=None,
         description="Set if the link was changed by a write to the linked object. In that case, `new` or `old`"
@@ -99,7 +103,7 @@ class HistoryEntry(Maskable):
     )
     recorded_at: datetime
     merge: RecordedMerge | None = Field(
-        description="The merge that brought the write here, if it was made on a branch."
+        description="The merge that brought the change into this branch, if the change was made on another branch."
     )
     branch_position: Position = Field(
         description="For a write from a merged branch, the number of its event in that branch's log. Otherwise 0."
@@ -129,7 +133,7 @@ class HistoryEntry(Maskable):
     reason: str
     error: str | None
     message: str | None
-    approval: Signoff | None = Field(description="The decision of an approver under an approval rule.")
+    approval: Signoff | None = Field(description="The approver's decision, if a rule required approval.")
     release: Signoff | None = Field(
         description="The decision to accept a plan that was held by a safety check, and not by an approval rule."
     )
@@ -141,7 +145,8 @@ class HistoryEntry(Maskable):
         description="The object's name as read from Infrahub, if it differs from the name in the plan."
     )
     source_edits: list[SourceEdit] = Field(
-        default_factory=list, description="Who changed the row in the source, according to the source. Oldest first."
+        default_factory=list,
+        description="Who changed the source row, as reported by the source. The oldest edit is first.",
     )
     is_mapping_changed: bool = Field(
         default=False, description="Whether the mapping had changed since the source's previous run."
@@ -170,10 +175,11 @@ class History(View):
     entries: list[HistoryEntry]
     found: list[FoundValue] = Field(
         default_factory=list,
-        description="The values that were changed in both Infrahub and their source, so that no run wrote them."
-        " Newest first.",
+        description="The new source values that no run had to write, because Infrahub already had them. Newest first.",
     )
-    has_more: bool = Field(description="Whether there are earlier entries. Pass the last position as `before`.")
+    has_more: bool = Field(
+        description="Whether there are earlier entries. To get them, pass the last entry's position as `before`."
+    )
     components: list[History] = Field(
         default_factory=list,
         description="The histories of the object's components, such as ports, including nested components. Each covers"
@@ -191,7 +197,7 @@ class KeptEdit(View):
 
     value: Any = Field(description="What the plan found in Infrahub. Null for a deleted object.")
     edit_author: EditAuthor | None = Field(description="Who made the edit, according to the plan.")
-    run_id: str = Field(description="The run that would have undone the edit.")
+    run_id: str = Field(description="The run that was rejected in order to keep this manual edit.")
     decision: Signoff
 
 
@@ -200,7 +206,7 @@ class FieldBlame(Maskable):
 
     field: str
     value: Any = Field(description="The last confirmed value. It is null if there is no `last_change`.")
-    peer_ids: list[str | None] | None = Field(description="The node ID of each peer in `value`, where known.")
+    peer_ids: list[str | None] | None = Field(description="The node ID of each linked object in `value`, where known.")
     owner: str | None = Field(
         description="The source that owns the field. A different source may have written the field last."
     )
@@ -219,7 +225,9 @@ class FieldBlame(Maskable):
     found: FoundValue | None = Field(
         default=None, description="A value that a run found in Infrahub after `last_change`. It is newer than `value`."
     )
-    kept_edit: KeptEdit | None = Field(default=None, description="The edit that has replaced `value` in Infrahub.")
+    kept_edit: KeptEdit | None = Field(
+        default=None, description="The manual edit that has replaced `value` in Infrahub."
+    )
     former_name: str | None = Field(
         None, description="If the field was renamed after its last write, the name that it had at that write."
     )
@@ -251,7 +259,7 @@ class Blame(View):
     fields: list[FieldBlame]
     claimed_by: list[str] = Field(description="The sources that map the object.")
     enriched_by: list[str] = Field(description="The sources that only add values to the object, with `update_only`.")
-    unconfirmed: list[UnconfirmedValue] = Field(default=[], description="The values that no source states any more.")
+    unconfirmed: list[UnconfirmedValue] = Field(default=[], description="The values that no source supplies any more.")
     deletion: HistoryEntry | None = Field(
         description="The delete that removed the object. If its outcome is `unknown`, the object may still exist."
     )

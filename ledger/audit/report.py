@@ -78,7 +78,7 @@ Holds and refusals are included, so that the report shows a rule that was lifted
 _SETTING_TITLES = {
     "require_approval": "Needs an approver who is not the committer",
     "approve_deletes": "Sources whose deletes always need approval",
-    "max_deletes": "Most deletes in one plan without an approval",
+    "max_deletes": "Maximum number of deletes in a plan without approval",
     "deliver": "How writes must reach the branch",
     "require_authentication": "Names must be proven",
     "require_scope": "Only sources with a scope may write",

@@ -160,10 +160,10 @@ def _compare_rows(table: Table, found_rows: Iterator[dict[str, Any]]) -> Iterato
 
     for expected, found in zip_longest(table.rows, found_rows):
         if expected is None:
-            yield f"{describe(found)} does not follow from the log."
+            yield f"{describe(found)} cannot be derived from the log."
             return
         if found is None or any(found[column] != expected[column] for column in table.key):
-            yield f"{describe(expected)} is missing, or another row has its place."
+            yield f"{describe(expected)} is missing, or another row is in its place."
             return
         columns = [column for column in table.columns if found[column] != expected.get(column)]
         if columns:

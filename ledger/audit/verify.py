@@ -184,7 +184,8 @@ class VerifyReport(LogHead):
     head_recorded_at: datetime | None = Field(default=None, description="The time of the last event.")
     signed_position: int | None = Field(
         default=None,
-        description="The last event that a given checkpoint covers. A rewrite of later events cannot be detected.",
+        description="The last event that is covered by one of the supplied checkpoints."
+        " A rewrite of later events cannot be detected.",
     )
     signed_at: str | None = Field(default=None, description="When the checkpoint at `signed_position` was signed.")
     signed_by: list[str] = Field(default=[], description="The trusted public keys that signed the checkpoint.")
@@ -195,7 +196,9 @@ class VerifyReport(LogHead):
     )
     unsigned_runs: int = Field(default=0, description="The number of runs that have events after `signed_position`.")
     tables_position: int | None = Field(
-        default=None, description="The last event that the tables include, or null if they were not compared."
+        default=None,
+        description="The last event that the summary tables include."
+        " Null if the tables were not compared with the log.",
     )
     losses: dict[int, LossAccepted] = Field(
         default={},
@@ -260,7 +263,7 @@ class VerifyReport(LogHead):
         """Return a sentence about the events after the last signature."""
         runs = f" of {format_count(self.unsigned_runs, 'run')}" if self.unsigned_runs else ""
         return (
-            f"The last signature, of {self._format_signed_at()}, is followed by "
+            f"The last signature, made at {self._format_signed_at()}, is followed by "
             f"{format_count(self.unsigned_events, 'unsigned event')}{runs}, which could have been rewritten."
         )
 
@@ -326,7 +329,9 @@ async def verify_binding(
     )
     # Reading page by page up to the head would miss a row after it, or a duplicate at the end of a page.
     if await ledger.events.count_surplus(row.id) > 0:
-        report.add_problem(Check.CHAIN, row.head_position, "The event table has rows that are not in the chain.")
+        report.add_problem(
+            Check.CHAIN, row.head_position, "The event table has rows that are not in the log's hash chain."
+        )
     # History and blame take a run's actor and plan from the inbox.
     for position in await ledger.events.find_altered_commits(row.id):
         report.add_problem(Check.PLANS, position, "The copy of this commit in the inbox table is missing or different.")
@@ -459,7 +464,7 @@ class _LogVerifier:
         for position, merge in merges.items():
             head_hash = branch._get_hash(merge.head_position).hex()
             if (branch._opened_branches.get(merge.opened_position), head_hash) != (merge.branch_id, merge.head_hash):
-                message = f"The log of branch '{name}' does not have the events that were merged here."
+                message = f"The log of branch '{name}' does not have the events that were merged from that branch."
                 self.report.add_problem(Check.MERGES, position, message)
         for problem in branch.report.problems:
             message = f"Event {problem.position:,} of branch '{name}': {problem.message}"
@@ -506,7 +511,9 @@ class _LogVerifier:
     async def _finish(self) -> None:
         report = self.report
         if (self._chain.position, self._chain.head.hex()) != (report.head_position, report.head_hash):
-            message = f"The log ends here, which does not match its recorded end at position {report.head_position:,}."
+            message = (
+                f"The log's last event does not match the recorded end of the log at position {report.head_position:,}."
+            )
             report.add_problem(Check.CHAIN, self._chain.position, message)
         for run in self._open_runs.values():
             await self._check_run(run)
@@ -561,7 +568,10 @@ class _LogVerifier:
         is_claim = event.kind == EventKind.WRITER_OPENED
         expected = self._epoch + 1 if is_claim else self._epoch
         if event.writer_epoch != expected:
-            message = f"The event has writer epoch {event.writer_epoch} instead of {expected}."
+            message = (
+                f"The event has writer epoch {event.writer_epoch} instead of {expected}."
+                " The epoch increases by one with each new writer."
+            )
             self.report.add_problem(Check.EVENTS, event.position, message)
         if is_claim:
             self._epoch = event.writer_epoch
@@ -692,11 +702,18 @@ def _check_outcomes(run: _RunEvents, operations: Sequence[PlannedOperation], rep
         if event.kind not in OUTCOME_KINDS:
             continue
         if ordinal == len(operations):
-            report.add_problem(Check.OUTCOMES, event.position, f"Run {run.id} has no operation left for this outcome.")
+            report.add_problem(
+                Check.OUTCOMES,
+                event.position,
+                f"Run {run.id} records an outcome after all of its operations had finished.",
+            )
             return
         operation = operations[ordinal]
         if (event.operation_id, event.ordinal, event.attempt) != (operation.operation_id, ordinal, attempt):
-            message = f"The next outcome of run {run.id} should be attempt {attempt} at {operation.operation_id}."
+            message = (
+                f"The next outcome of run {run.id} should be for attempt {attempt} of operation"
+                f" {operation.operation_id}."
+            )
             report.add_problem(Check.OUTCOMES, event.position, message)
             return
         is_skipped = event.kind == EventKind.OPERATION_SKIPPED
@@ -730,7 +747,10 @@ def _check_observations(run: _RunEvents, operations: Sequence[PlannedOperation],
             unchecked.clear()
         elif event.kind == EventKind.WRITE_OBSERVED and isinstance(body := parse_valid_body(event), WriteObserved):
             if unchecked.pop(body.outcome_position, None) != attempt:
-                message = f"The event records a check of a write, but run {run.id} has no such write left to check."
+                message = (
+                    "The event reports whether an unconfirmed write took effect,"
+                    f" but no matching write in run {run.id} was waiting for that check."
+                )
                 report.add_problem(Check.OUTCOMES, event.position, message)
             elif body.node_id and planned_ids.get(OperationId(str(event.operation_id))) not in (None, body.node_id):
                 message = f"The object in this event does not match the plan of run {run.id}."
@@ -808,5 +828,5 @@ def _find_approval_problem(approval: Approval, commit: PlanCommit, *, needs_appr
     if grant.token_id is None:
         return "an approval rule applied, but no approver decided"
     if any(grant.principal.is_same_person(chooser) for chooser in approval.request.choosers):
-        return "the approver also chose one of the plan's values"
+        return "the approver also resolved a conflict in favour of a value in the plan"
     return "its committer approved it" if grant.principal.is_same_person(commit.principal) else None

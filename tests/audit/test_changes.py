@@ -330,7 +330,7 @@ async def test_report_from_the_database_ends_at_the_present(projected: Ledger) -
         report = await read_report(projected, ChangeFilter(end=end))
         assert ("does not cover the rest of the requested period" in report.get("failure", "")) == is_cut
         assert ("Nothing is known after" in report["result"]) == (end != last)
-    with pytest.raises(NotFoundError, match="starts after the evidence ends"):
+    with pytest.raises(NotFoundError, match="starts after the end of the available history"):
         await read_report(projected, ChangeFilter(start=future))
 
 

@@ -187,7 +187,7 @@ def test_unsigned_runs_fail_an_export_but_not_a_live_ledger(cli: CommandLine) ->
 
     shutil.copy(cli.folder / old["file"], cli.folder / "evidence/checkpoint.json")
     assert "--accept-unsigned" in cli.expect(9, *verify_export)
-    assert f"The last signature, of {old['signed_at'][:10]}" in cli.expect(0, *verify_export, "--accept-unsigned")
+    assert f"The last signature, made at {old['signed_at'][:10]}" in cli.expect(0, *verify_export, "--accept-unsigned")
 
 
 TRUNCATION = """delete from ledger.event where position > 7;

@@ -137,7 +137,7 @@ EDITS = {
             "The row of ledger.run with run_id tags-1 differs from the log in actor, reason."
         ),
         "delete from ledger.run where run_id = 'tags-11'": "ledger.run with binding_id 2, run_id tags-11 is missing",
-        "insert into ledger.node values (1, 'new', 'K', 'n', '{}', '')": "node_id new does not follow from the log",
+        "insert into ledger.node values (1, 'new', 'K', 'n', '{}', '')": "node_id new cannot be derived from the log",
         "insert into ledger.node values (99, 'new', 'K', 'n', '{}', '')": "binding_id 99, node_id new does not follow",
         "update ledger.projection_cursor set hash = sha256(hash)": "binding_id 1 differs from the log in hash",
     },
@@ -154,10 +154,10 @@ EDITS = {
         "alter table ledger.run add column commit text": "ledger.run is missing, or its columns were changed",
         "alter table ledger.operation enable row level security": "The row of ledger.operation with",
         "create table ledger.twin () inherits (ledger.node); insert into ledger.twin table ledger.node": (
-            "ledger.node with node_id node-red does not follow from the log"
+            "ledger.node with node_id node-red cannot be derived from the log"
         ),
     },
-    "removed cursor": {"delete from ledger.projection_cursor": "run_id tags-1 does not follow from the log"},
+    "removed cursor": {"delete from ledger.projection_cursor": "run_id tags-1 cannot be derived from the log"},
     "cursor ahead": {"update ledger.projection_cursor set position = 1e15": "differs from the log in position"},
     "cursor behind": {
         """update ledger.projection_cursor c set position = 1, hash = e.hash

@@ -275,9 +275,9 @@ def test_checkpoint_left_in_a_rewritten_log_reveals_the_rewrite(log: Log, keys: 
         ("run-create", "run.started", 0, Check.EVENTS, "is not started"),
         ("run-update", "run.interrupted", 0, Check.EVENTS, "The event is run.resumed, but run run-update is running"),
         ("run-update", "run.resumed", 0, Check.EVENTS, "is ended"),
-        ("run-create", "operation.applied", 1, Check.OUTCOMES, "should be attempt 1 at"),
+        ("run-create", "operation.applied", 1, Check.OUTCOMES, "should be for attempt 1 of"),
         ("run-create", "operation.applied", 2, Check.OUTCOMES, "after only 2 of 3 operations"),
-        ("run-update", "operation.unknown", 0, Check.OUTCOMES, "should be attempt 1 at"),
+        ("run-update", "operation.unknown", 0, Check.OUTCOMES, "should be for attempt 1 of"),
     ],
 )
 def test_removed_event_contradicts_its_run(
@@ -295,7 +295,7 @@ def test_added_outcome_contradicts_its_run(log: Log) -> None:
     assert "already applied" in get_only_message(after_the_end.rechain().verify(), Check.EVENTS)
 
     _repeat(log.events, index)
-    assert "no operation left" in get_only_message(log.rechain().verify(), Check.OUTCOMES)
+    assert "after all of its operations" in get_only_message(log.rechain().verify(), Check.OUTCOMES)
 
 
 @pytest.mark.rules("G3", "P111")
@@ -392,7 +392,13 @@ def test_each_run_is_judged_by_the_policy_of_its_time(log: Log, policy: Approval
         ("plan.approved", "grace", "0" * 64, False, "the approval is for another plan"),
         ("plan.approved", "ada", CREATED.checksum, False, "its committer approved it"),
         ("plan.approved", "Ada", CREATED.checksum, False, "its committer approved it"),
-        ("plan.approved", "cy", CREATED.checksum, False, "the approver also chose one of the plan's values"),
+        (
+            "plan.approved",
+            "cy",
+            CREATED.checksum,
+            False,
+            "the approver also resolved a conflict in favour of a value in the plan",
+        ),
     ],
     ids=[
         "approved",

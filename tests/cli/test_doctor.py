@@ -66,7 +66,7 @@ def test_healthy_installation_passes(cli: CommandLine, monkeypatch: pytest.Monke
 @pytest.mark.parametrize(
     ("state", "column", "expected"),
     [
-        ({}, "name", "ok: The source can be read incrementally. To make edits arrive sooner, give the token's user"),
+        ({}, "name", "ok: The source can be read incrementally. To sync edits sooner, give the token's user"),
         ({"permissions": [build_permission("users.objectpermission")]}, "name", "can be read incrementally.\n"),
         ({"may_view_log": False}, "name", "whole source, because the change log cannot be read; the token needs"),
         ({"version": "4.0"}, "name", "whole source, because this version of the server does not log all changes."),
@@ -114,7 +114,7 @@ def test_missing_permissions_fail_only_for_a_login_that_writes(
 ) -> None:
     report_permissions(monkeypatch, *read_documented_role("Planning"), "object:*:*:update:allow_all")
     assert find_problems(cli, 1, *CHECK_SYNC, "--branch", "main") == [
-        "Sync: The account lacks the global permission edit_default_branch, which direct writes need.",
+        "Sync: The account lacks the global permission edit_default_branch, which is required for direct writes.",
         "Sync: The account may not create BuiltinTag on the default branch.",
     ]
     text = cli.expect(0, *CHECK_SYNC, "--branch", "main", APPLY_LEDGER_DSN=cli.get_dsns().reader)

@@ -136,7 +136,7 @@ def test_address_in_the_environment_overrides_the_file_with_a_warning(cli: Comma
     cli.source(*make_tags("a"))
     text = CONFIGURATION.replace("infrahub\n", "infrahub\n  settings: {url: 'http://other.invalid'}\n")
     (cli.folder / "config.yml").write_text(text)
-    assert "although the file has http://other.invalid" in cli.expect(0, *PLAN)
+    assert "although the configuration file has http://other.invalid" in cli.expect(0, *PLAN)
 
 
 @pytest.mark.slow

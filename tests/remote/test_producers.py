@@ -407,7 +407,7 @@ def test_nothing_is_planned_without_the_service(remote: CommandLine, monkeypatch
     monkeypatch.setattr("ledger.app.backend.client.RETRY_SECONDS", 0)
     assert "Cannot reach" in remote.expect(8, *SYNC, APPLY_LEDGER_SERVER=f"http://127.0.0.1:{free_ports(1)[0]}")
     assert "missing, invalid" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN="")
-    assert "not a token of apply-ledger" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN=TOKEN)
+    assert "not an apply-ledger token" in remote.expect(1, *PLAN, APPLY_LEDGER_TOKEN=TOKEN)
     only_brokers = {"APPLY_LEDGER_SERVER": "", "APPLY_LEDGER_KAFKA__BROKERS": "127.0.0.1:1"}
     for command in (PLAN, SYNC):
         assert "APPLY_LEDGER_SERVER" in remote.expect(1, *command, **only_brokers)

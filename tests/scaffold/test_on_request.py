@@ -96,7 +96,7 @@ def test_earlier_mapping_keeps_its_entries_and_doctor_notes_them(trial: Trial) -
     assert "Nothing is new." in run(trial, "init", "--update")
     output = run(trial, "doctor", "netbox")
     assert "3 of 3 objects will arrive" in output
-    assert f"warn The mapping includes {BACKUPS}, tenancy.contacts, which init maps only on request." in output
+    assert f"warn The mapping includes {BACKUPS}, tenancy.contacts, which `init` leaves out by default." in output
 
     trial.run(*shlex.split(output.partition("To keep the tables, run `")[2].partition("`")[0]))
     assert f"ok The mapping includes {BACKUPS}, tenancy.contacts" in run(trial, "doctor", "netbox")

@@ -343,7 +343,7 @@ async def test_new_branch_of_the_same_name_says_nothing_about_a_write(server: Ru
 
 
 @pytest.mark.rules("G8")
-@pytest.mark.parametrize(("attempt", "problem"), [(2, "no such write left to check"), (1, "object in this event")])
+@pytest.mark.parametrize(("attempt", "problem"), [(2, "no matching write"), (1, "object in this event")])
 async def test_verify_reports_an_observation_that_contradicts_its_run(lab: Lab, attempt: int, problem: str) -> None:
     run_id = await interrupt(lab, AFTER["update"], LOST_REQUEST)
     binding = lab.pipeline.binding

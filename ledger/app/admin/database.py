@@ -107,7 +107,8 @@ async def stop_embedded(context: Context, *, force: bool = False) -> bool:
         if sessions:
             raise UnavailableError(
                 f"The embedded database is in use by {', '.join(sessions)}.",
-                next_action="stop `work`, `up` and `serve` first, because they restart the database even after --force",
+                next_action="stop `work`, `up` and `serve` first, because they would restart the database,"
+                " even if you use --force",
             )
     return await server.stop()
 

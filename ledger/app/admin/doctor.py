@@ -337,7 +337,7 @@ async def _check_permissions(
     problems = []
     purpose = _PURPOSES[delivery]
     if delivery is not None and branch.is_default and not account.allows_global("edit_default_branch"):
-        message = f"The account lacks the global permission edit_default_branch, which {purpose} need."
+        message = f"The account lacks the global permission edit_default_branch, which is required for {purpose}."
         problems.append(
             _fail(message, "Grant it to the account's role. This permission alone does not allow writing objects.")
         )
@@ -358,7 +358,7 @@ def _describe_denial(required: RequiredPermission, denied: Sequence[str], delive
         names += f" and {format_count(len(omitted), 'more kind')}"
     message = f"The account may not {required.action} {names} on {_BRANCHES[required.branches]}."
     if required.only_for:
-        return _warn(message, f"Grant this permission to the account's role for {required.only_for}.")
+        return _warn(message, f"Grant this permission to the account's role. It is needed for {required.only_for}.")
     writes_default_branch = required.action != "view" and required.branches is PermissionDecision.ALLOW_DEFAULT
     if delivery == "direct" and writes_default_branch:
         return _fail(
@@ -434,7 +434,7 @@ async def _check_change_log(source: LoggedSource, mapping: CompiledMapping) -> C
         )
     if isinstance(source, NetBoxSource) and not await asyncio.to_thread(source.read_permissions_fingerprint):
         return _ok(
-            "The source can be read incrementally. To make edits arrive sooner, give the token's user in NetBox an"
+            "The source can be read incrementally. To sync edits sooner, give the token's user in NetBox an"
             " unconstrained view permission for 'Users > Permission', even if that user is a superuser."
         )
     return _ok("The source can be read incrementally.")
@@ -465,7 +465,7 @@ def _judge_requests(loaded: LoadedConfiguration) -> Iterator[CheckResult]:
     if not endpoints:
         return
     note = (
-        f"The mapping includes {', '.join(endpoints)}, which init maps only on request. "
+        f"The mapping includes {', '.join(endpoints)}, which `init` leaves out by default. "
         "These tables may hold personal data or secrets, and the ledger keeps every synced value permanently."
     )
     lock = InitLock()
@@ -503,7 +503,7 @@ async def _check_ledger_server(context: Context, source: Source | None) -> Resul
     if access.version != metadata.version("apply-ledger"):
         yield _warn(f"The server has version {access.version}.", "Install the same version here.")
     if access.may_commit:
-        yield _ok(f"The token of {access.name} can commit plans, which a worker must apply.")
+        yield _ok(f"The token of {access.name} can commit plans. They are applied only while a worker is running.")
     else:
         yield _warn(f"The token of {access.name} can only read and plan.", "To commit plans, use an operator's token.")
     if access.expires_soon is not None:
@@ -512,7 +512,7 @@ async def _check_ledger_server(context: Context, source: Source | None) -> Resul
             "Ask the ledger's administrator for a replacement token, and switch to it.",
         )
     for binding in access.unserved:
-        yield _warn(f"No worker serves {binding}.", "Ask the ledger's administrator to start one.")
+        yield _warn(f"No worker serves {binding}.", "Ask the ledger's administrator to start a worker.")
 
 
 async def _check_ledger(context: Context) -> Results:
@@ -539,7 +539,7 @@ async def _check_ledger(context: Context) -> Results:
     if login.is_owner:
         yield _warn(
             f"The login {login.name} could rewrite the ledger.",
-            "Use a dedicated login with only ledger_writer.",
+            "Use a dedicated login that has only the database role ledger_writer.",
         )
     elif login.is_writer:
         yield _ok(f"The login {login.name} can apply plans.")

@@ -37,7 +37,9 @@ async def accept_losses(
     """
     validate_reason(context, reason)
     if not reason.strip():
-        raise UsageError("Accepting a loss needs a reason.", next_action="say what happened with --reason")
+        raise UsageError(
+            "A reason is required to accept the loss of events.", next_action="say what happened with --reason"
+        )
     ledger = await context.get_existing_ledger()
     found = await context.witness.find_lost_heads(ledger)
     heads = [head for head in found if _is_selected(context, head.binding, url, branch)]

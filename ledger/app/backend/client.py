@@ -98,7 +98,7 @@ class ApiClient:
         try:
             return TypeAdapter(result_type).validate_json(content)
         except ValidationError:
-            raise await self._build_mismatch_error("a document that this version cannot read") from None
+            raise await self._build_mismatch_error("data that this version cannot read") from None
 
     def _report(self, notice: Notice) -> None:
         if notice not in self._reported:  # Each poll of a waiting run returns the same notices.
@@ -121,7 +121,7 @@ class ApiClient:
         if VERSION_HEADER not in response.headers:
             is_answered_query = method == "GET" and response.is_success
             if is_answered_query or response.status_code in _NOT_UNDERSTOOD:
-                raise await self._build_mismatch_error(f"HTTP {response.status_code}, but without its version")
+                raise await self._build_mismatch_error(f"HTTP {response.status_code}, but did not report its version")
         if not response.is_success:
             raise self._build_error(response)
         for value in response.headers.get_list(NOTICE_HEADER, split_commas=True):
@@ -153,7 +153,7 @@ class ApiClient:
         text = self._token.get_secret_value().strip()
         if parse_token_id(text) is None:  # Another system's secret must not reach the server.
             raise ConfigurationError(
-                f"{self._token_variable} is not a token of apply-ledger.", next_action=self._login_advice
+                f"{self._token_variable} is not an apply-ledger token.", next_action=self._login_advice
             )
         return {"Authorization": f"Bearer {text}"}
 

@@ -62,7 +62,10 @@ class PassRecord(BaseModel, frozen=True):
     problems: tuple[Problem, ...] | None = None
     warnings: tuple[str, ...] = ()
     summary: PassSummary | None = None
-    is_document: bool | None = Field(default=None, description="Whether the source is a document, or null if unknown.")
+    is_document: bool | None = Field(
+        default=None,
+        description="Whether the source is a document (a file of objects that needs no mapping). Null if unknown.",
+    )
     only_if_in_sync: bool = Field(default=False, description="Update the status only if its state is `in_sync`.")
     is_waiting: bool = Field(default=False, description="Only mark the summary of the previous pass as outdated.")
 

@@ -158,7 +158,8 @@ class LocalBackend:
         stored = await ledger.plans.get_artifact(row.id, run_id)
         if stored is None:
             raise NotFoundError(
-                f"No writer has verified run {run_id}.", next_action="run `show` on the host where the plan was created"
+                f"The plan of run {run_id} is not available here, because no writer has verified it.",
+                next_action="run `show` on the host where the plan was created",
             )
         artifact = await ledger.plans.read(row.id, run_id)
         if lines := await ledger.uploads.read_coverage(stored):

@@ -255,7 +255,8 @@ async def read_ownership(
         return replace(ownership, precedence=declared)
     if ownership.precedence.source_names and apply_here and await _will_record_precedence(context, row):
         context.reporter.warning(
-            "These settings define no precedence, so applying this plan removes the precedence recorded in the ledger. "
+            "These settings do not say which source wins a conflict,"
+            " so applying this plan removes the precedence recorded in the ledger. "
             "To keep it, use the apply-ledger.toml that has [destination.precedence]."
         )
         return replace(ownership, precedence=Precedence())

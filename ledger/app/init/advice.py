@@ -122,7 +122,9 @@ async def advise(
         advice = "check the kind and the columns in this command, and run it"
         return AdvisedError(error.message, advice, comparison, working)
     if error.problem_code == UnresolvedReferenceError.code:
-        advice = "sync the referenced objects first, or run init on a folder that also has a file of those objects"
+        advice = (
+            "sync the referenced objects first, or run init on a folder that also contains a file listing those objects"
+        )
         return AdvisedError(error.message, advice, comparison)
     unpaired = [table for table in tables if not _get_pair(choices, table)]
     if not unpaired:

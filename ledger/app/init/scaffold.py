@@ -116,7 +116,7 @@ def detect_format(path: Path) -> str:
     if len(formats) > 1:
         raise UsageError(
             f"{path} has files of several formats: {', '.join(sorted(formats))}.",
-            next_action=f"name one file, or choose a format, as with --source {min(formats)}",
+            next_action=f"name one file, or choose a format, for example with --source {min(formats)}",
         )
     if not formats:
         raise UsageError(

@@ -357,6 +357,7 @@ def _format_bound(bound: Bound | None) -> str | int | None:
 def _refuse_config_file(target: Target) -> None:
     if target.config_file is not None:
         raise UsageError(
-            "--config-file cannot be used with a token, because the ledger's server reads the destination.",
+            "--config-file cannot be used with a token,"
+            " because the ledger's server connects to Infrahub with its own settings.",
             next_action="omit --config-file, and choose the destination with --url and --branch",
         )

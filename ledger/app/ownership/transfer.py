@@ -110,7 +110,7 @@ async def _require_decided(ledger: Ledger, row: BindingRow, source: str) -> None
             run = approval.run_id
             raise ConflictError(
                 f"Ownership was not changed, because run {run} of {source} waits for a decision.",
-                next_action=f"approve or reject it after `apply-ledger show {run}`, then try again",
+                next_action=f"review the run with `apply-ledger show {run}`, approve or reject it, then try again",
             )
 
 
@@ -132,7 +132,10 @@ async def _warn_about_settings(context: Context, row: BindingRow, ownership: Own
     ledger, warn = await context.get_ledger(), context.reporter.warning
     ranked = context.settings.get_precedence(row.binding).source_names or ownership.precedence.source_names
     if source in ranked and to not in ranked:
-        warn(f"The precedence names '{source}' but not '{to}', which ranks last. Update [destination.precedence].")
+        warn(
+            f"The precedence setting lists '{source}' but not '{to}', so '{to}' ranks last."
+            " Update [destination.precedence]."
+        )
     scopes = (await predict_policy(context, row.binding)).scopes
     if source in scopes and to not in scopes:
         warn(f"The scope of '{source}' does not apply to '{to}'. Update [destination.scopes].")

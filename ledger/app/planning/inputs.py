@@ -171,7 +171,9 @@ def _warn_about_overridden_url(context: Context, loaded: LoadedConfiguration, de
         url = "an invalid URL"
     if get_default_address(os.environ) and url not in destination.addresses:
         address = normalise_url(destination.url)
-        context.reporter.warning(f"Planning for {address} from the environment, although the file has {url}.")
+        context.reporter.warning(
+            f"Planning for {address}, which is set in the environment, although the configuration file has {url}."
+        )
 
 
 def _check_document_options(options: PlanOptions) -> None:

@@ -25,7 +25,7 @@ def warn_about_misspelt_source(context: Context, source: str, ownership: Ownersh
     for name in get_close_matches(source, sorted(names), n=1, cutoff=0.6):
         if not any(name in item.claims for item in ownership.objects.values()):
             context.reporter.warning(
-                f"The precedence names '{name}', but no source with that name supplies any data. "
+                f"The precedence setting lists '{name}', but no source with that name supplies any data. "
                 f"Did you mean this sync, '{source}'?"
             )
 

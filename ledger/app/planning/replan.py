@@ -50,7 +50,7 @@ async def require_equivalent_plan(context: Context, run: str, target: Target = T
     reviewed = load_plan_artifact(run_dir)
     if reviewed.manifest.reverts is not None:
         raise UsageError(
-            f"Run {run_dir.name} is a revert, which has no source to plan again.",
+            f"Run {run_dir.name} is a revert, so it cannot be planned again from a source.",
             next_action="apply it without --replan",
         )
     record = read_run_record(run_dir)

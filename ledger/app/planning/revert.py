@@ -212,7 +212,8 @@ async def save_revert_plan(
         run.details.configuration = configuration
         if history.adopted:
             run.warnings.append(
-                "The run adopted an object that somebody else may have created. The revert does not delete that object."
+                "An object that the run tried to create may have been created by somebody else."
+                " The revert does not delete that object."
             )
         if in_doubt:
             run.warnings.append(

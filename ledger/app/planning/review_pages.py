@@ -97,7 +97,9 @@ class PlanReview(View):
     unlisted: int = Field(
         default=0, description="The number of additional objects whose changes are neither applied nor listed."
     )
-    unlisted_objects: int = Field(default=0, description="The number of unlisted objects that exist only in Infrahub.")
+    unlisted_objects: int = Field(
+        default=0, description="The number of objects that exist only in Infrahub, and that the plan does not list."
+    )
     matches: int = Field(description="The number of changes that pass the filters.")
     changes: list[ObjectChange]
 

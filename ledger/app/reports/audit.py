@@ -196,7 +196,7 @@ async def verify_exported(
         )
     # Replacing the checkpoint with an older one must not hide a forgery either.
     if has_explicit_keys and report.signed_position and report.unsigned_events and not accept_unsigned:
-        advice = "Pass a later checkpoint with --checkpoint, or accept this with --accept-unsigned."
+        advice = "Pass a later checkpoint with --checkpoint, or accept the unsigned events with --accept-unsigned."
         report.add_problem(Check.CHECKPOINTS, report.signed_position + 1, f"{report.describe_unsigned()} {advice}")
     return Verification(f"the export in {folder}", [report])
 
@@ -254,7 +254,7 @@ async def export(
                 await context.witness.check(ledger, row.binding)
                 manifest = await sign_export(folder, row, keys, read_at, progress=partial(show, "verifying"))
         except ConfigurationError as error:  # An auditor may export, but is kept away from the private keys.
-            context.reporter.warning(f"The head of the export was not signed. {error.message}")
+            context.reporter.warning(f"The export was not signed. {error.message}")
         except (TamperingError, LostEventsError) as error:
             message = f"{error.message} The log was exported to {folder} as evidence."
             raise TamperingError(message, next_action=error.next_action) from error
@@ -327,7 +327,8 @@ def _load_trusted_checkpoint(path: Path, keys: Sequence[PublicKey]) -> Checkpoin
     if not find_signers(checkpoint, keys):
         raise ConfigurationError(
             f"The checkpoint {path} has no valid signature by a trusted key.",
-            next_action="pass the signer's public key with --key; if you did, the file was changed",
+            next_action="pass the signer's public key with --key; if you already passed that key,"
+            " the checkpoint file has been altered",
         )
     return checkpoint
 

@@ -20,13 +20,15 @@ from ledger.store.ledger import Ledger
 class WriterView(View):
     """The lease that lets one process write to a destination."""
 
-    epoch: int = Field(description="A counter that increases each time a writer acquires the destination's lease.")
-    host: str | None = Field(description="The host of the lease holder; null if the lease is free.")
+    epoch: int = Field(
+        description="A counter that increases each time a writer acquires the destination's lease (write lock)."
+    )
+    host: str | None = Field(description="The host that holds the lease (write lock); null if the lease is free.")
     taken_at: datetime | None
     lease_expires_in: float | None = Field(
         description="Seconds until the lease expires; negative if expired, null if the lease is free."
     )
-    live: bool = Field(description="Whether a process holds the lease now.")
+    live: bool = Field(description="Whether a process holds the lease (write lock) now.")
 
 
 class BindingView(View):
@@ -40,7 +42,8 @@ class BindingView(View):
     head_hash: Sha256
     writer: WriterView
     worker_host: str | None = Field(
-        default=None, description="The host of a worker that serves the destination. An idle worker holds no lease."
+        default=None,
+        description="The host of a worker that serves the destination. It is also set while the worker is idle.",
     )
     in_flight: InFlightView | None
     settle_for: float = Field(description="Seconds until writing resumes after a response from Infrahub was lost.")

@@ -98,7 +98,7 @@ async def _require_no_write(ledger: Ledger, row: BindingRow, *, after: int) -> N
         run_id = await ledger.history.find_last_writing_run(row.id, after)
     if current.in_flight and not current.has_live_lease:
         raise UnavailableError(
-            f"Cannot list manual edits, because the writer of run {run_id} ended during a write to {row.binding}.",
+            f"Cannot list manual edits, because the writer of run {run_id} stopped during a write to {row.binding}.",
             next_action=f"continue the run as `apply-ledger runs show {run_id}` suggests",
         )
     if run_id:

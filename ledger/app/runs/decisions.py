@@ -95,7 +95,7 @@ async def approve_plan(
             checked="the state of the run",
             expected="waiting",
             found="rejected",
-            next_action="to lift the rejection, confirm that with --yes (`lift` in the API, `confirm_lift` in Python)",
+            next_action="to lift the rejection, add --yes (`lift` in the API, `confirm_lift` in Python)",
         )
     # The database refuses to approve a run that is rejected after this check.
     kind = EventKind.REJECTION_LIFTED if is_lift else EventKind.PLAN_APPROVED
@@ -208,7 +208,7 @@ def select_approver_token(context: Context, token: SecretStr | None) -> SecretSt
         return None
     if parse_token_id(text) is None:  # Another system's secret must not reach the database.
         raise DecisionForbiddenError(
-            "The approver's token is not a token of apply-ledger.",
+            "The approver's token is not an apply-ledger token.",
             next_action="ask the ledger's administrator for a token with the role approver",
         )
     return SecretStr(text)
@@ -254,13 +254,14 @@ async def describe_outdated_request(ledger: Ledger, binding_id: int, approval: A
         return None
     age = format_duration((datetime.now(UTC) - planned_at).total_seconds())
     return (
-        f"This request is {age} old and may be out of date. {cause}, so the source may no longer ask for these changes."
+        f"This approval request is {age} old and may be out of date."
+        f" {cause}, so the source may no longer ask for these changes."
     )
 
 
 async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, planned_at: datetime) -> str | None:
     if await ledger.freezes.get(binding_id) is not None:
-        return "No pass runs during the freeze"
+        return "The sync does not run during the freeze"
     checked_at = planned_at
     for sync in await ledger.syncs.list_all():
         is_same_source = (sync.binding_id, sync.source) == (binding_id, source)

@@ -98,7 +98,7 @@ async def list_runs(context: Context, *, limit: int | None = None, omit_empty: b
 
 def describe_missing_worker(binding: DestinationBinding) -> str:
     """Return the warning for a user with a token, who cannot start a worker."""
-    return f"No worker serves {binding}, so the command waits. Ask the ledger's administrator to start one."
+    return f"No worker serves {binding}, so the command waits. Ask the ledger's administrator to start a worker."
 
 
 def format_run_arguments(name: str, target: Target) -> str:

@@ -155,7 +155,9 @@ class _PauseAnnouncer:
         settled_at = time.monotonic() + seconds
         if settled_at > self._settled_at + 1:  # Reports of one period give slightly different ends.
             self._settled_at = settled_at
-            self.reporter.info(f"Waiting {seconds:.0f} s for an earlier request to {self.binding} to settle.")
+            self.reporter.info(
+                f"Waiting {seconds:.0f} s, because {self.binding} may still be processing an earlier request."
+            )
 
 
 def create_writer(context: Context, dsn: str, destination: DestinationSettings, hooks: WriterHooks) -> BindingWriter:

@@ -57,9 +57,9 @@ _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 
 _RETRY_OBSTACLES: Mapping[inbox.RetryObstacle, str] = {
     "stopped": "the run was stopped",
-    "later_commit": "a revert or another plan of its source has been committed since",
+    "later_commit": "a revert or another plan for the same source was committed later",
     "paused": "its sync is paused",
-    "later_pass": "its source has been synced again since",
+    "later_pass": "its source has been synced again in the meantime",
 }
 
 
@@ -173,7 +173,8 @@ async def check_retry(context: Context, binding: DestinationBinding, run_id: str
         return False
     if obstacle is not None:
         context.reporter.warning(
-            f"The run was not retried, because {_RETRY_OBSTACLES[obstacle]}. This is the earlier result."
+            f"The run was not retried, because {_RETRY_OBSTACLES[obstacle]}."
+            " The result shown is from the earlier attempt."
         )
     return obstacle is None
 

@@ -434,7 +434,7 @@ class Pass:
                     break
                 current = current.end_with_held_run()
             run = current.runs[-1]
-            self.context.reporter.info(f"Run {run.run_id} ended as {run.status}, and the pass plans again.")
+            self.context.reporter.info(f"Run {run.run_id} ended as {run.status}. The sync is creating a new plan.")
             self._discard_unused_plans(current)
             earlier.append(current)
         self._discard_unused_plans(current)

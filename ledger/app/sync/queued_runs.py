@@ -65,7 +65,7 @@ async def wait_for_queued_runs(
             if wait.is_interrupted:
                 raise PassInterruptedError(
                     f"The sync was interrupted while it waited for run {run_id}, and has committed nothing.",
-                    next_action="sync again, because that run was not stopped",
+                    next_action="sync again; the interruption did not stop the earlier run",
                 )
             if queued_runs and give_up.is_set():
                 raise UnavailableError(

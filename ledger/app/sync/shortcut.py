@@ -283,7 +283,7 @@ class Shortcut:
             return "the ledger has changed"
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
-            return "a proposal or a branch has ended"
+            return "a Proposed Change or a branch was merged, closed or deleted"
         if reason := await self._find_due_work(saved):
             return reason
         if self.may_release and saved.plan.held_part is not None:

@@ -110,19 +110,29 @@ _PASS_RESULTS = ("created", "updated", "deleted", "failed", "unknown")
 METRICS = {
     "component_up": MetricType("gauge", ("component",), "1 while a component of this worker can do its work."),
     "database_up": MetricType("gauge", (), "1 if the ledger answered. If it did not, the metrics below are absent."),
-    "scrape_complete": MetricType("gauge", (), "0 if runs, syncs or conflicts could not be read and are absent."),
+    "scrape_complete": MetricType(
+        "gauge", (), "0 if the metrics for runs, syncs or conflicts are missing because of a read error."
+    ),
     "head_position": MetricType("gauge", _BINDING, "Position of the last event."),
-    "lease_held": MetricType("gauge", _BINDING, "1 while a writer holds the lease."),
+    "lease_held": MetricType("gauge", _BINDING, "1 while a writer holds the destination's lease (write lock)."),
     "frozen": MetricType("gauge", _BINDING, "1 while a freeze stops all writes."),
-    "open_commands": MetricType("gauge", _BINDING, "Commits, resumes and stops that have not completed."),
-    "oldest_open_command_age_seconds": MetricType("gauge", _BINDING, "Age of the oldest open command, or 0."),
-    "checkpoint_position": MetricType("gauge", _BINDING, "Position of the event of the newest checkpoint, or 0."),
+    "open_commands": MetricType("gauge", _BINDING, "Number of unfinished commit, resume and stop commands."),
+    "oldest_open_command_age_seconds": MetricType(
+        "gauge", _BINDING, "Age of the oldest unfinished commit, resume or stop command, or 0."
+    ),
+    "checkpoint_position": MetricType(
+        "gauge", _BINDING, "Log position at which the newest checkpoint was recorded, or 0."
+    ),
     "checkpoint_age_seconds": MetricType("gauge", _BINDING, "Age of the newest checkpoint. Absent if there is none."),
     "relay_position": MetricType(
-        "gauge", _BINDING, "Position of the last event published to all Kafka topics. Absent without a relay."
+        "gauge",
+        _BINDING,
+        "Position of the last event published to all Kafka topics. Reported only if events are published to Kafka.",
     ),
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
-    "sync_state": MetricType("gauge", (*_BINDING, "sync", "state"), "1 for the current state of a sync."),
+    "sync_state": MetricType(
+        "gauge", (*_BINDING, "sync", "state"), "1 if the sync is in the state given by the `state` label."
+    ),
     "sync_unconfirmed_values": MetricType(
         "gauge", (*_BINDING, "sync"), "Previously synced values that no source supplies any more."
     ),
@@ -144,7 +154,8 @@ METRICS = {
     "sync_last_success_timestamp_seconds": MetricType(
         "gauge",
         (*_BINDING, "sync"),
-        "Unix time of a sync's last successful pass, or 0. Absent for a document without a schedule.",
+        "Unix time of a sync's last successful pass, or 0."
+        " Not reported for YAML documents that are synced without a schedule.",
     ),
     "sync_last_duration_seconds": MetricType("gauge", (*_BINDING, "sync"), "Duration of a sync's last complete pass."),
     "sync_last_changes": MetricType(
