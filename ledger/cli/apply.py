@@ -76,8 +76,8 @@ OnUnknownOption = Annotated[
     OnUnknown,
     typer.Option(
         "--on-unknown",
-        help="What to do if Infrahub may or may not have saved a write. `stop` stops the run, and `converge` sends "
-        "the write again.",
+        help="What to do when it is unknown whether Infrahub saved a write. `stop` stops the run, and `converge` "
+        "sends the write again.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]
@@ -419,7 +419,7 @@ def approve(
             write_result(approval.model_dump(mode="json"), output, stream="approval")
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
             stderr.print(
-                f"If {approval.request.source} still requires these changes, its next pass will plan them again."
+                f"If {approval.request.source} still requires these changes, the next sync will plan them again."
             )
             return ExitCode.DONE
         stderr.print(f"Run {approval.run_id} is {'accepted' if approval.releaser else approval.state}.")
@@ -439,7 +439,7 @@ def _confirm_lift(rejection: Decision, *, yes: bool) -> bool:
     print_warning(f"This run was rejected by {rejection.principal}: {shorten_text(rejection.reason)}")
     if yes:
         return True
-    require_terminal("lifting the rejection", "add --yes to lift it")
+    require_terminal("lifting the rejection", "add --yes to lift the rejection")
     return ask("Lift the rejection?")
 
 
@@ -491,13 +491,13 @@ def _print_rejection(approval: Approval) -> None:
     has_other_changes = not holds or not all(hold.doubts_renames or hold.is_guess for hold in holds)
     if any(hold.is_guess for hold in holds):
         stderr.print(
-            f"A rejected rename deletes nothing. If {approval.request.source} still has the new name, "
-            "its next pass asks whether to replace the object."
+            f"Rejecting a rename deletes nothing. If {approval.request.source} still has the new name, the next sync "
+            "will ask whether to replace the old object with a new one."
         )
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(
-            f"Where you rejected a rename, the next pass of {approval.request.source} will match the row to an object "
-            "by its identifying fields, such as the name."
+            f"For each rejected rename, the next sync of {approval.request.source} will use the row's identifying "
+            "fields, such as the name, to find the matching object."
         )
     if "manual_edit" in approval.causes:
         stderr.print(
@@ -509,7 +509,9 @@ def _print_rejection(approval: Approval) -> None:
             "rejection earlier, run `approve --yes`."
         )
     if approval.remainder:
-        stderr.print(f"The changes that do not depend on a rejected change are waiting as run {approval.remainder}.")
+        stderr.print(
+            f"The other changes are waiting as run {approval.remainder}, unless they depend on a rejected change."
+        )
         print_next(f"apply-ledger show {approval.remainder}")
         print_next(f"apply-ledger approve {approval.remainder} --reason TEXT")
     elif approval.is_narrowed:
@@ -517,7 +519,9 @@ def _print_rejection(approval: Approval) -> None:
             "No other change of the plan can be applied without the rejected changes, so nothing is left waiting."
         )
     elif targets:
-        stderr.print("The destination's writer will store the other changes as a new waiting run.")
+        stderr.print(
+            "The destination's writer will move the other changes to a new run, which will wait for a decision."
+        )
         print_next(f"apply-ledger runs show {approval.run_id}")
 
 
@@ -536,7 +540,7 @@ def _join_run_name(run: str | None, name: str | None, run_id: str | None) -> str
     if run is None and run_id is not None:
         return f"{name}/{run_id}" if name else run_id
     raise UsageError(
-        "The plan to apply must be named in exactly one way.",
+        "Specify the plan either with RUN alone, or with --run-id.",
         next_action="use `apply-ledger apply RUN`, or `apply-ledger apply --name NAME --run-id ID`",
     )
 

@@ -45,8 +45,8 @@ def verify(
         typer.Option(
             "--checkpoint",
             metavar="FILE",
-            help="A file from `checkpoint publish`. Verification fails if any event that it covers has been changed "
-            "or removed. Repeatable.",
+            help="A checkpoint file from `checkpoint publish`. Verification fails if any event up to that checkpoint "
+            "has been changed or removed. Repeatable.",
         ),
     ] = None,
     key: Annotated[
@@ -94,7 +94,10 @@ def verify(
     if folder is not None:
         advice = "Keep this export as it is, and ask for a new one."
     elif all(problem.check is Check.TABLES for report in result.reports for problem in report.problems):
-        advice = "Make a backup as evidence. `apply-ledger rebuild` then repairs only the tables derived from the log."
+        advice = (
+            "Make a backup as evidence. Then run `apply-ledger rebuild`, which repairs only the tables "
+            "derived from the log."
+        )
     else:
         advice = "Keep the data as it is, stop the writers, and compare with a backup or export."
     print_warning(f"Verification failed. {advice}")
@@ -117,7 +120,7 @@ def _print_server(reports: Sequence[VerifyReport]) -> None:
             _print_problems(report, prefix=f"[{report.branch}] " if branches else "")
         return
     if any(report.tables_lag for report in reports):
-        print_line(f"Verification passed for the log, but the tables are behind: {summary}", "bold yellow")
+        print_line(f"Verification passed for the log, but the derived tables are behind: {summary}", "bold yellow")
     else:
         print_line(f"Verification passed: {summary}", "bold green")
     for sentence in main.describe_proof():
@@ -125,7 +128,7 @@ def _print_server(reports: Sequence[VerifyReport]) -> None:
     for sentence in main.describe_limits():
         print_line(f"  {sentence}", "yellow")
     if main.signed_position is None:
-        print_line("  Pass a checkpoint that you keep elsewhere with --checkpoint FILE.", "yellow")
+        print_line("  If you keep a signed checkpoint elsewhere, pass it with --checkpoint FILE.", "yellow")
     print_line(f"  The head hash is {main.head_hash}.", "dim")
     if branches:
         _print_intact_branches(branches)
@@ -153,7 +156,9 @@ def _print_intact_branches(reports: Sequence[VerifyReport]) -> None:
     )
     lag = sum(report.tables_lag for report in reports)
     if lag:
-        print_line(f"  The tables of these branches are {format_count(lag, 'event')} behind their logs.", "yellow")
+        print_line(
+            f"  The derived tables of these branches are {format_count(lag, 'event')} behind their logs.", "yellow"
+        )
     for report in reports:
         for sentence in report.describe_losses():
             print_line(f"  [{report.branch}] {sentence}", "yellow")

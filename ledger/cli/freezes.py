@@ -34,7 +34,7 @@ def freeze(
     )
     write_result(result.model_dump(mode="json"), output, stream="freeze")
     if result.freeze is None:
-        print_warning(f"Somebody has already unfrozen {result.binding} again.")
+        print_warning(f"The freeze was set, but somebody has already unfrozen {result.binding}.")
     elif output is OutputFormat.TABLE:
         print_line(result.freeze.describe())
         _print_runs("These runs wait:", result.queued_runs)
@@ -47,7 +47,9 @@ def unfreeze(
     only_mine: Annotated[
         bool,
         typer.Option(
-            "--only-mine", help="If somebody else has set or repeated the freeze, keep the freeze and exit with code 8."
+            "--only-mine",
+            help="If somebody else has frozen the destination, before or after you, leave it frozen "
+            "and exit with code 8.",
         ),
     ] = False,
     actor: ActorOption = None,

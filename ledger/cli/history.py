@@ -117,8 +117,8 @@ def _build_filter(
         typer.Option(
             "--actor",
             metavar="NAME",
-            help="Show only changes that involve this person. The person may have committed, approved or accepted "
-            "the plan, resolved a conflict, or made the edit in the source.",
+            help="Show only changes that involve this person. A person is involved if they committed, approved or "
+            "accepted the plan, resolved a conflict, or made the edit in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -485,7 +485,7 @@ def _print_unconfirmed(values: Sequence[UnconfirmedValue]) -> None:
         return
     rows = [dict(item, value=format_value(item.value), since=item.since and format_time(item.since)) for item in values]
     print_line("")
-    print_line(f"{format_count(len(values), 'unconfirmed value')}, which no source states any more:")
+    print_line(f"{format_count(len(values), 'unconfirmed value')}, which no source supplies any more:")
     print_table(rows, ("field", "value", "source", "since"), folded=("value",))
     print_line(UNCONFIRMED_ADVICE)
 

@@ -51,7 +51,9 @@ def accept_loss(
         for head in heads
     ]
     write_rows(rows, output, stream="losses", columns=("binding", "position", "origin"))
-    print_warning("A token that was revoked shortly before the loss works again. Repeat any such revocations now.")
+    print_warning(
+        "Any token that was revoked shortly before the events were lost is valid again. Revoke those tokens now."
+    )
     stderr.print("Recent freezes, rejections and pauses may also have been lost. Repeat them too.")
     stderr.print(
         "Lost commits cannot be recovered, even from Kafka. Ask the people who committed those plans to plan again."

@@ -84,7 +84,7 @@ OTHER_COMMANDS = (
     LazyCommand("diff", "plan:plan", "Another name for `plan`."),
     LazyCommand("commit", "apply:commit", "Queue a reviewed plan without waiting."),
     LazyCommand("snapshot", "plan:snapshot", "Print Infrahub's objects in a form that `sync` can restore."),
-    LazyCommand("ownership", "ownership:ownership", "Release or transfer everything that a source owns."),
+    LazyCommand("ownership", "ownership:ownership", "Release or transfer a source's ownership of its data."),
     LazyCommand("replay", "replay:replay", "List the ledger's events, or show objects as they were earlier."),
     LazyCommand("checkpoint", "audit:checkpoint_commands", "Sign the state of the ledger, and manage the keys."),
     LazyCommand("export", "audit:export", "Export the ledger for offline verification."),

@@ -43,7 +43,7 @@ _CONFLICT_COLUMNS = ("object", "source", "value", "status")
 _DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "edited_by", "source", "run_id")
 _FOLDED = ("object", "value", "written", "current", "edited_by")
 
-ownership = typer.Typer(help="Release or transfer everything that a source owns.", no_args_is_help=True)
+ownership = typer.Typer(help="Release or transfer a source's ownership of its data.", no_args_is_help=True)
 
 
 @ownership.command("release", short_help="Give up a retired source's ownership of objects and fields.")
@@ -114,7 +114,7 @@ def _confirm(result: Transfer) -> bool:
 
 def _describe_consequence(release: Transfer) -> str:
     return (
-        f"Other sources that map these fields will overwrite what {release.source} supplied in their next sync, "
+        f"Other sources that map these fields will overwrite the values from {release.source} when they next sync, "
         "even with an empty value."
     )
 
@@ -186,9 +186,9 @@ def _print_advice(found: Sequence[ConflictView], *, is_remote: bool) -> None:
     print_line("")
     print_line("To choose a value, run:")
     print_line("  apply-ledger resolve OBJECT --use SOURCE --reason TEXT")
-    print_line("To decide a field for all objects, put a line under [destination.precedence]")
+    print_line("To prefer one source for a field of all objects, add a line under [destination.precedence]")
     file = "the service's apply-ledger.toml" if is_remote else "apply-ledger.toml"
-    print_line(f"in {file}, and sync the source that the line prefers:")
+    print_line(f"in {file}, and then sync the preferred source:")
     for line in sorted(lines):
         print_line(f"  {line}", no_wrap=True)
 
@@ -309,7 +309,7 @@ def _print_unconfirmed(found: Sequence[DriftView]) -> None:
         since = item.since and format_time(item.since)
         rows.append(_build_row(item) | {"value": format_value(item.current), "since": since})
     print_line("")
-    print_line(f"{format_count(len(found), 'unconfirmed value')}, which no source states any more:", "bold")
+    print_line(f"{format_count(len(found), 'unconfirmed value')}, which no source supplies any more:", "bold")
     print_table(rows, ("object", "field", "value", "source", "since"), folded=_FOLDED)
     print_line(UNCONFIRMED_ADVICE)
 

@@ -189,7 +189,8 @@ class PlanFlags:
         bool,
         typer.Option(
             "--allow-rowcount-drop",
-            help="Skip confirmation when more than half of a kind's rows disappear. Approval rules still apply.",
+            help="Do not ask for confirmation when the source has lost more than half of its rows for one kind of "
+            "object. Approval rules still apply.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False
@@ -415,7 +416,7 @@ def print_unclaimed(saved: Plan) -> None:
     """Print the number of objects that a plan leaves out because no source claims them."""
     count = saved.omissions.unclaimed
     if count:
-        print_line(f"Left alone: {format_count(count, 'object')} in Infrahub that no source claims.", "dim")
+        print_line(f"Left alone: {format_count(count, 'object')} in Infrahub that no source supplies.", "dim")
     adopted = saved.omissions.adopted_objects
     if adopted:
         print_line(describe_adopted_objects(adopted))

@@ -222,8 +222,8 @@ def _format_activity(run: Run) -> Iterator[Text]:
         yield Text("  no active writer; the next writer will continue this run", style="yellow")
         if run.in_flight is not None:
             yield Text(
-                f"  in flight: operation {run.in_flight.ordinal:,}, attempt {run.in_flight.attempt}, counted as not"
-                " attempted; it may have been written, and is in doubt until the next writer has checked it",
+                f"  in flight: operation {run.in_flight.ordinal:,}, attempt {run.in_flight.attempt}; it may have been "
+                "written, but is counted as not attempted until the next writer has checked the result",
                 style="yellow",
             )
     for command in run.queued_commands:
@@ -300,10 +300,10 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
     if run.status == "deferred":
         stderr.print(
             f"{run.message}\nThis run stays approved. After the open Proposed Change is merged or closed, the next "
-            "pass will propose this run's changes."
+            "sync will propose this run's changes."
         )
         resume = f"apply-ledger resume {_format_selection(name, target)}"
-        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for a pass)")
+        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for the next sync)")
         return
     if run.is_replaced and not run.is_pending:
         _print_replacement(run)
@@ -314,7 +314,7 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
     if run.already_finished and run.state is RunState.APPLIED:
         stderr.print(f"This run was already applied at {format_time(run.ended_at)}; nothing was sent again.")
     if run.already_finished and run.state is RunState.REFUSED:
-        stderr.print("Nothing was tried. This is the earlier result. Resume the run to check the plan again.")
+        stderr.print("This run was refused earlier, and was not retried. Resume the run to check the plan again.")
     for command in suggest_commands(run, name, plan_command, target, is_remote=settings.server is not None):
         print_next(command)
 
@@ -328,7 +328,7 @@ def _print_replacement(run: Run) -> None:
     if run.replaced_by:
         stderr.print(f"Run {run.replaced_by} has since applied a newer plan of this source. Nothing is left to resume.")
     else:
-        stderr.print("A later pass has synced this source. Nothing is left to resume.")
+        stderr.print("The source was synced again after this run. Nothing is left to resume.")
 
 
 def suggest_target(url: str) -> Target:
@@ -344,7 +344,7 @@ def _format_selection(name: str, target: Target) -> str:
 
 def suggest_successor(successor: str) -> str:
     """Return the command that shows the successor of a superseded run."""
-    return f"apply-ledger show {successor}   (the successor of this superseded run)"
+    return f"apply-ledger show {successor}   (the run that superseded this one)"
 
 
 def suggest_decisions(
@@ -384,7 +384,7 @@ def suggest_commands(
             return [f"apply-ledger runs show {name}"]
         work = "apply-ledger work   (executes all queued commands)"
         apply = format_continue_command(run, name, target)
-        return [work] if apply is None else [work, f"{apply}   (applies the queue up to this run)"]
+        return [work] if apply is None else [work, f"{apply}   (applies the queued runs, up to and including this one)"]
     if run.state is RunState.APPLIED:
         return []
     if run.state is RunState.PROPOSED:
@@ -409,8 +409,8 @@ def _suggest_recovery(run: Run, resume: str, plan_command: str) -> list[str]:
     if run.status in (RunState.INTERRUPTED, RunState.STOPPED):
         return [resume]
     return [
-        f"{resume}   (if the cause was fixed outside the plan)",
-        f"{plan_command}   (if the plan is the cause{delivery})",
+        f"{resume}   (if the cause is fixed and the plan needs no change)",
+        f"{plan_command}   (if the plan needs to change{delivery})",
     ]
 
 
@@ -431,5 +431,5 @@ def _format_binding(binding: BindingView) -> Text:
     if binding.freeze is not None:
         parts.append("frozen")
     if binding.settle_for > 0:
-        parts.append(f"settle period ends in {binding.settle_for:.0f} s")
+        parts.append(f"waiting {binding.settle_for:.0f} s in case Infrahub is still processing an earlier write")
     return Text.assemble((binding.destination, "bold"), "  " + " · ".join(parts))

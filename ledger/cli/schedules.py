@@ -105,11 +105,13 @@ def _show_all(context: typer.Context, output: OutputFormat) -> None:
         notes += [f"{status.name}: {note}" for note in _summarise_kept_objects(status)]
         if status.grace.count:
             objects = format_count(status.grace.count, "object")
-            notes.append(f"{status.name}: {objects} in a grace period. See `apply-ledger status {status.name}`.")
+            notes.append(
+                f"{status.name}: {objects} in a grace period before deletion. See `apply-ledger status {status.name}`."
+            )
     if tasks:
         _print_section("Waiting for a person:", tasks)
     elif not freezes:
-        _print_section("Nothing waits for a person.", [])
+        _print_section("Nothing is waiting for a person.", [])
     if notes:
         _print_section("Notes:", notes)
 
@@ -120,7 +122,7 @@ async def _read_status(backend: OperatorBackend) -> tuple[Sequence[SyncStatus], 
 
 def _print_freeze(freeze: Freeze) -> None:
     print_line(freeze.describe(), "bold yellow")
-    print_line(f"Nothing is written, and no pass starts, until `{freeze.format_unfreeze_command()}`.")
+    print_line(f"Nothing is written, and no scheduled sync starts, until you run `{freeze.format_unfreeze_command()}`.")
     print_line("")
 
 
@@ -227,7 +229,7 @@ def _describe_concern(settings: Settings, status: SyncStatus, concern: Concern) 
         case "waiting":
             return _describe_requests(settings, status)
         case "proposed":
-            return [f"Changes wait for a merge: {status.proposal.url}"] if status.proposal else []
+            return [f"Changes are waiting to be merged: {status.proposal.url}"] if status.proposal else []
         case "no_worker":
             return [describe_unserved(status.name, is_remote=settings.server is not None)]
         case "problems":
@@ -253,7 +255,10 @@ def _describe_requests(settings: Settings, status: SyncStatus) -> list[str]:
 def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
     notes = []
     if status.state == "pending" and status.last_run:
-        notes.append("Infrahub may lack some changes. The next `sync` applies them, or says what they wait for.")
+        notes.append(
+            "Some changes may not have reached Infrahub yet. The next `sync` applies them, or "
+            "explains why they must wait."
+        )
     if status.overwritten_edits:
         edits = format_count(status.overwritten_edits, "manual edit")
         notes.append(f"The last change overwrote {edits}. See `apply-ledger show {status.last_change_run}`.")
@@ -263,13 +268,13 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append(describe_adopted_objects(status.adopted_objects))
     if status.unconfirmed_values:
         values = format_count(status.unconfirmed_values, "unconfirmed value")
-        notes.append(f"{values}, which no source states any more. See `apply-ledger drift`.")
+        notes.append(f"{values}, which no source supplies any more. See `apply-ledger drift`.")
     if status.unmatched_rows:
         rows = format_count(status.unmatched_rows, "row")
         # Only the run directory lists these rows, and it is on the host that made the pass.
         is_elsewhere = settings.server and not (settings.cache_dir / str(status.last_plan)).is_dir()
         command = f"plan {status.name}" if is_elsewhere else f"show {status.last_plan}"
-        notes.append(f"{rows} without an object in Infrahub to update. See `apply-ledger {command} --detail`.")
+        notes.append(f"Infrahub has no object to update for {rows}. See `apply-ledger {command} --detail`.")
     notes += [f"Warning: {warning}" for warning in status.warnings]
     return notes
 
@@ -286,15 +291,15 @@ def _list_kept_objects(status: SyncStatus) -> list[str]:
 
 
 def _describe_kept_objects(count: int, command: str) -> str:
-    return f"Left alone: {format_count(count, 'object')} that a person has kept. See `apply-ledger {command}`."
+    return f"Left alone: {format_count(count, 'object')} that a person chose to keep. See `apply-ledger {command}`."
 
 
 def describe_adopted_objects(count: int) -> str:
     """Return the note about the adopted objects that a pruning sync leaves in place, with the remedy."""
     return (
-        f"Left alone: {format_count(count, 'adopted object')} that the source has dropped. "
-        "To delete objects that apply-ledger did not create, set `prune_adopted = true` in the [[sync]], "
-        "or sync with `--prune-adopted`."
+        f"Left alone: {format_count(count, 'pre-existing object')} that the source no longer has. To delete objects "
+        "that apply-ledger did not create, set `prune_adopted = true` in the [[sync]], or sync with "
+        "`--prune-adopted`."
     )
 
 
@@ -310,7 +315,7 @@ def describe_rejected_run(run_id: str) -> str:
 def trigger(context: typer.Context, name: NameArgument) -> None:
     """Ask a worker to run a scheduled sync now."""
     call_operator_backend(context, lambda backend: backend.trigger_sync(name))
-    print_line(f"A pass of {name} is queued.")
+    print_line(f"The sync {name} is queued to run.")
 
 
 @syncs.command()

@@ -120,7 +120,7 @@ def work(
             await run_service(app, options, stop)
 
     call_app(context, run, traced=True)
-    log_notice("The service has stopped; open runs are left for the next writer.")
+    log_notice("The service has stopped; the next writer will continue any unfinished runs.")
 
 
 def up(
@@ -158,7 +158,7 @@ def up(
         _publish_url(get_settings(context), get_listener_url(listener)),
     ):
         call_app(context, lambda app: run(app, listener), traced=True)
-    log_notice("Stopped. Open runs continue at the next start.")
+    log_notice("Stopped. Unfinished runs continue at the next start.")
 
 
 def _print_sample_syncs() -> None:
@@ -208,7 +208,7 @@ async def _migrate(app: Context) -> None:
         stderr.print(f"Applied {name}")
     stderr.print("The database is up to date.")
     if app.settings.admin_dsn is not None:
-        print_next("grant ledger_writer to the login role of APPLY_LEDGER_DSN, unless it has that role")
+        print_next("make sure that the database user in APPLY_LEDGER_DSN has been granted the role ledger_writer")
 
 
 async def _print_status(app: Context) -> None:

@@ -134,8 +134,8 @@ def init(
         typer.Option(
             "--add",
             metavar="COLUMN[=FIELD]|TABLE",
-            help="Add a file's column to the mapping, with a new Infrahub field if needed. You can also add a table "
-            "that `init` lists as mapped only on request.",
+            help="Add a file's column to the mapping, with a new Infrahub field if needed. You can also add an "
+            "optional table, which `init` lists under 'Mapped only on request'.",
         ),
     ] = None,
     update: Annotated[
@@ -210,7 +210,9 @@ def _locate_source(options: InitOptions, path: Path | None, source: str | None) 
     if not path.exists():
         raise UsageError(f"{path} does not exist.", next_action="correct the path")
     if source in KNOWN_SOURCES or "directory" in options.settings:
-        raise UsageError("The path and the options name two sources.", next_action="leave one of them out")
+        raise UsageError(
+            "The path specifies one source, and the options specify another.", next_action="leave one of them out"
+        )
     directory, file = (path, "") if path.is_dir() else (path.parent, path.name)
     settings = {**options.settings, "directory": str(directory)}
     return replace(options, source=source or detect_format(path), settings=settings, file=file)
@@ -246,7 +248,7 @@ def _parse_added(arguments: list[str]) -> dict[str, str]:
     for argument in arguments:
         column, _, field = argument.rpartition("=") if "=" in argument else (argument, "", "")
         if added.setdefault(column, field) != field:
-            raise UsageError(f"The column {column!r} is added twice.", next_action="give each column one field")
+            raise UsageError(f"The column {column!r} is added twice.", next_action="map each column to only one field")
     return added
 
 
@@ -317,7 +319,7 @@ def _parse_pairs(arguments: list[str]) -> dict[str, str]:
         if not table or not kind:
             raise UsageError(f"The pair {argument!r} is not of the form TABLE=KIND.", next_action=advice)
         if table in pairs:
-            raise UsageError(f"The table {table!r} is paired twice.", next_action=advice)
+            raise UsageError(f"The table {table!r} is given twice in --pair.", next_action=advice)
         pairs[table] = kind
     return pairs
 
@@ -383,8 +385,8 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
     if report.unmatched:
         kinds = format_counts(report.unmatched)
         print_warning(
-            f"Infrahub has objects that match no row: {kinds}. If the source has them under another name, "
-            "rename them in Infrahub or in the source first. Otherwise the sync creates them again."
+            f"Infrahub has objects that match no row: {kinds}. If these objects have different names in the source, "
+            "make the names match first. Otherwise the sync creates duplicates."
         )
 
 
@@ -480,21 +482,27 @@ def _print_empty_fields(fields: Mapping[str, Sequence[str]]) -> None:
 
 def _print_custom_texts(fields: Mapping[str, Collection[str]]) -> None:
     if fields:
-        print_line("Custom text fields that are mapped. If one holds a secret, remove it before you sync:", "bold")
+        print_line(
+            "These custom text fields are mapped. If a field holds a secret, remove it from the "
+            "mapping before you sync:",
+            "bold",
+        )
     for endpoint, names in sorted(fields.items()):
         print_line(escape_text(f"  {endpoint}: {', '.join(sorted(names))}"))
 
 
 def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:
     if owned:
-        print_line("Fields that another source owns. A different value is a conflict until you resolve it:", "bold")
+        print_line(
+            "Another source owns these fields. If the sources disagree, you will see a conflict to resolve:", "bold"
+        )
     for field, owners in sorted(owned.items()):
         print_line(f"  {field}: {format_counts(owners)}")
 
 
 def _print_synthetic_values(values: Mapping[str, object]) -> None:
     if values:
-        print_line("Mandatory fields that the source lacks. New objects get these placeholders:", "bold")
+        print_line("The source lacks some mandatory fields. New objects get these placeholders:", "bold")
     for field, value in values.items():
         print_line(f"  {field}: {value}")
 

@@ -222,7 +222,8 @@ class _Dialogue:
         plan = result.plan
         if run.state is RunState.WAITING and run.run_id not in [part.run_id for part in plan.parts]:
             stderr.print(
-                f"Run {run.run_id} is already waiting for approval of these changes, so there is no second request."
+                f"Run {run.run_id} is already waiting for approval of these changes, so approval was "
+                "not requested again."
             )
             if plan.held_part is not None and run.planned > plan.held_part.operations_count:
                 print_warning(
@@ -248,10 +249,10 @@ def _print_omissions(plan: Plan) -> None:
 
 def _print_backlog(backlog: Backlog) -> None:
     if backlog.proposal is not None:
-        print_line(f"The proposal of run {backlog.proposal.run_id} is still open: {backlog.proposal.url}")
+        print_line(f"The Proposed Change of run {backlog.proposal.run_id} is still open: {backlog.proposal.url}")
     if backlog.postponed:
         subject = "change is" if backlog.postponed == 1 else "changes are"
-        print_line(f"{backlog.postponed:,} more {subject} held for a later pass.")
+        print_line(f"{backlog.postponed:,} more {subject} postponed until a later sync.")
 
 
 def _print_rejections(plan: Plan) -> None:
@@ -268,7 +269,7 @@ def _print_unchanged(plan: Plan) -> None:
     print_line(f"Nothing to apply: {', '.join(counts) or 'no objects match'}.")
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
-        print_line(f"{count:,} {subject} overruled by precedence or by a person's choice.")
+        print_line(f"{count:,} {subject} overruled, because the `precedence` setting or a person chose another source.")
     if plan.omissions.unmatched_rows > len(plan.unmatched_examples):
         print_next(f"apply-ledger show {plan.run} --detail")
     elif plan.conflicts or plan.counts["skip"] > in_grace:

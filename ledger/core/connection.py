@@ -293,8 +293,8 @@ class Route:
             return self._diagnose_proxy_response(status)
         if httpx.URL(url).scheme == "https" and status in _CLIENT_CERTIFICATE_STATUSES:
             return Diagnosis(
-                "the answer may come from a front end that asks for a valid client certificate",
-                f"check {self._name('url')} and the front end's log, or {self._suggest_client_certificate()}",
+                "the answer may come from a reverse proxy that requires a valid client certificate",
+                f"check {self._name('url')} and the reverse proxy's log, or {self._suggest_client_certificate()}",
                 is_transient=False,
             )
         return None
@@ -315,7 +315,7 @@ class Route:
         certificate = f"the certificate of {self._describe_tls_peer()}"
         if error.verify_code in _X509_NAME_MISMATCHES:
             reason = f"{certificate} is for another host"
-            advice = f"set {self._name('url')} to a host that the certificate names"
+            advice = f"set {self._name('url')} to a host name that is listed in the certificate"
         elif error.verify_code in _X509_OUTSIDE_VALIDITY:
             reason = f"{certificate} has expired or is not valid yet"
             advice = "renew the certificate, or correct this machine's clock"
@@ -381,7 +381,10 @@ class Route:
 
     def _suggest_checks(self) -> str:
         if self._parse_proxy() is None:
-            return f"check {self._name('url')} and that the server is up, or set {self._name('proxy')} if it needs one"
+            return (
+                f"check {self._name('url')} and that the server is up, or set {self._name('proxy')} "
+                "if a proxy is required"
+            )
         return f"check {self._name('proxy')} and that the proxy is up{self._suggest_no_proxy()}"
 
     def _suggest_no_proxy(self) -> str:

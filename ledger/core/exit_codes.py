@@ -25,8 +25,8 @@ class ExitCode(IntEnum):
 
 EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.DONE: "done",
-    ExitCode.ERROR: "configuration, database or file error, or an unknown run, object or token;"
-    " implies nothing about the destination",
+    ExitCode.ERROR: "configuration, database or file error, or an unknown run, object or token; this code does not "
+    "tell you whether Infrahub was changed",
     ExitCode.CHANGES_PRESENT: "changes are present (only with --detailed-exitcode)",
     ExitCode.REFUSED: "the run or command was refused before this attempt wrote anything",
     ExitCode.STOPPED_UNWRITTEN: "stopped; the failing operation is proven to have written nothing",
@@ -34,10 +34,11 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     " with this code if a failed write is still unresolved",
     ExitCode.STALE: "the plan is out of date, or differs from the plan that was reviewed",
     ExitCode.APPROVAL_MISSING: "the plan is waiting for approval",
-    ExitCode.BUSY: "temporary failure: another process holds the lease, the destination is frozen, a service is"
-    " unreachable, or a timeout expired; try again",
+    ExitCode.BUSY: "temporary failure: another process holds the lease (an exclusive lock), the destination is "
+    "frozen, a service is unreachable, or a timeout expired; try again",
     ExitCode.TAMPERED: "verification failed: the ledger was altered, is incomplete, or was restored from an older copy",
     ExitCode.USAGE: "invalid command-line usage",
     ExitCode.INTERRUPTED: "interrupted by a signal, or stopped by another user; the run records who and why",
-    ExitCode.BROKEN_PIPE: "stdout was closed early, as by head; implies nothing about the run",
+    ExitCode.BROKEN_PIPE: "stdout was closed early, for example by head; this code does not tell you "
+    "whether the run succeeded",
 }

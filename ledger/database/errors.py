@@ -114,14 +114,17 @@ GET_WRITE_ACCESS = (
     "to run or maintain the service, use a database login with the role ledger_writer"
 )
 ACCEPT_LOSS = (
-    "switch to a database that still has the lost events, "
-    "or run `apply-ledger accept-loss --reason TEXT` with a writer's login"
+    "switch to a database that still has the lost events, or run `apply-ledger accept-loss --reason TEXT` as a "
+    "database user with the role ledger_writer"
 )
 
 _INVESTIGATE = "stop the writers of this destination, run `apply-ledger verify` and investigate the conflict"
 _RETRY = "try again, and check the database server's log if the error persists"
 _MIGRATE = "run `apply-ledger migrate`"
-_CERTIFICATES = "check the server's certificate against the DSN's host and sslrootcert, and any sslcert and sslkey"
+_CERTIFICATES = (
+    "check that the server's certificate matches the host and sslrootcert in the DSN; also check "
+    "sslcert and sslkey, if set"
+)
 _POOLER = "connect to PostgreSQL directly, use a pooler in session mode, or enable the pooler's prepared statements"
 
 _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
@@ -137,14 +140,17 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG012": (CommandRefusedError, "let the first commit finish, or commit a new plan"),  # the commit has other fields
     "LG013": (CommandRefusedError, "create and commit a new plan"),  # the run has a different plan
     # the open run has a different policy
-    "LG014": (CommandRefusedError, "stop the run, then resume it with the new policy"),
+    "LG014": (CommandRefusedError, "stop the run, then resume it with the new options"),
     "LG015": (CommandRefusedError, "commit the run, or list the runs with `apply-ledger runs`"),  # unknown run
     "LG016": (CommandRefusedError, "check the run's result with `apply-ledger runs show RUN`"),  # the run has ended
     "LG017": (
         CommandRefusedError,
         "wait for the writer to finish the run; `apply-ledger runs show RUN` shows the next step",
     ),
-    "LG018": (CommandRefusedError, "wait for the command that `apply-ledger runs show RUN` lists, or stop the run"),
+    "LG018": (
+        CommandRefusedError,
+        "wait for the queued command to finish, or stop the run; `apply-ledger runs show RUN` lists that command",
+    ),
     "LG019": (IntegrityError, _INVESTIGATE),  # a plan does not match its checksum
     "LG020": (IntegrityError, _INVESTIGATE),  # the run has a different manifest
     "LG025": (LeaseHeldError, "let the other process continue"),  # the relay is held
@@ -174,7 +180,8 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     ),
     "LG071": (
         CommandRefusedError,
-        "read the reason for the new freeze in the dashboard or with `apply-ledger status`, then decide",
+        "read the reason for the new freeze in the dashboard or with `apply-ledger status`, then "
+        "decide whether to unfreeze",
     ),
     "08": (LedgerUnavailableError, _RETRY),  # connection exception
     "23505": (IntegrityError, _INVESTIGATE),  # unique violation

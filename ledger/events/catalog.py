@@ -252,9 +252,9 @@ class WriteObserved(LinkedWrite):
     @model_validator(mode="after")
     def _require_node_if_seen(self) -> Self:
         if (self.effect == "seen") != bool(self.node_id):
-            raise ValueError("node_id must be set if the effect is seen, and only then")
+            raise ValueError("node_id must be set if `effect` is 'seen', and must be empty otherwise")
         if self.peer_ids and self.effect != "seen":
-            raise ValueError("peer_ids may be set only if the effect is seen")
+            raise ValueError("peer_ids may be set only if `effect` is 'seen'")
         return self
 
     def describe(self) -> str:
@@ -424,7 +424,8 @@ class PolicyChanged(Body):
     require_approval: ApprovalPolicy = "never"
     deliver: Delivery = "direct"
     approve_deletes: list[str] = Field(
-        default_factory=list, description="The sources whose schedule makes their deletes wait for approval."
+        default_factory=list,
+        description="The sources whose scheduled sync is configured to require approval for deletes.",
     )
     scopes: Scopes = Field(default_factory=dict, exclude_if=lambda value: not value)
     require_scope: bool = Field(default=False, exclude_if=lambda value: not value)
@@ -483,11 +484,12 @@ class SchemaRecorded(Body):
     kind: str
     kind_id: str
     fields: dict[str, str]
-    renamed: dict[str, str] = Field(description="The new name of each renamed field, by its old name.")
+    renamed: dict[str, str] = Field(description="A mapping from the old name of each renamed field to its new name.")
     renamed_kinds: dict[str, str] = Field(
         default_factory=dict,
         exclude_if=lambda value: not value,
-        description="The new name of every kind that was renamed since the last record, by its old name.",
+        description="A mapping from old to new names, for the kinds that were renamed since the "
+        "schema was last recorded.",
     )
     parents: list[str] | None = Field(
         default=None,
@@ -989,7 +991,7 @@ def new_event(
     """
     kind = _resolve_kind(body, kind)
     if run_id is not None and EVENT_KINDS[kind].role is EventRole.BINDING:
-        raise TypeError(f"{kind} has the role BINDING, so it cannot belong to a run.")
+        raise TypeError(f"{kind} is an event about a whole destination (role BINDING), so it cannot belong to a run.")
     event_id = derive_event_id(kind, url=url, branch=branch, key=key, run_id=run_id)
     return NewEvent(event_id, kind, body.canonical_bytes(), run_id)
 

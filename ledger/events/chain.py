@@ -74,7 +74,7 @@ def _encode_integer(value: int | None, size: int) -> bytes:
 class ChainBreak(StrEnum):
     """How an event breaks the chain. Each value is a sentence about that event."""
 
-    GAP = "One or more events before it are missing."
+    GAP = "One or more events before this event are missing."
     ORDER = "The event is duplicated or out of order."
     LINK = "The event does not link to the hash of the previous event."
     HASH = "The event's content does not match its hash."

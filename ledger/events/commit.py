@@ -43,7 +43,8 @@ class Policy(BaseModel):
     allow_deletes: bool = Field(default=False, description="Required for a plan that executes deletes.")
     freshness: FreshnessMode | None = Field(
         default=None,
-        description="How to check that the plan is up to date. By default `objects`, if the plan has observed values.",
+        description="How to check that the plan is up to date. The default is `objects` if the plan includes the "
+        "values that Infrahub had at planning time.",
     )
     deliver: Delivery = Field(
         default="direct",

@@ -71,29 +71,36 @@ class PlannedChanges(View):
         default={}, description="The number of deletes by kind, excluding objects that are removed indirectly."
     )
     edits: int = Field(
-        default=0, description="The number of manual edits that the plan would undo, if those edits require a decision."
+        default=0,
+        description="The number of manual edits that the plan would undo. An edit is counted only if a person "
+        "must decide whether to keep it.",
     )
     cleared: dict[str, int] = Field(
         default={},
-        description="The number of values that the plan would clear in a suspected mass loss of data, by field.",
+        description="For each field, the number of values that the plan would clear. Only changes that look like "
+        "mass data loss are counted.",
     )
     collapsed: dict[str, int] = Field(
         default={},
-        description="The number of values that the plan would overwrite with one identical value "
-        "in a suspected mass loss of data, by field.",
+        description="For each field, the number of objects that the plan would set to the same value. Only changes "
+        "that look like mass data loss are counted.",
     )
-    other_creates: int = Field(default=0, description="The number of creates that do not undo a manual edit.")
+    other_creates: int = Field(
+        default=0,
+        description="The number of objects to create, excluding those that undo a manual deletion in Infrahub.",
+    )
     other_updates: int = Field(
         default=0,
-        description="The number of updates with changes that are not counted in "
+        description="The number of other updates. An update is excluded if all its changes are already counted in "
         "`renamed`, `edits`, `cleared` or `collapsed`.",
     )
     unstated: dict[str, int] = Field(
         default={},
-        description="The number of values that the source stops supplying but that stay in Infrahub, by field.",
+        description="For each field, the number of values that the source will no longer supply. The "
+        "values stay in Infrahub.",
     )
     released: int = Field(
-        default=0, description="The number of objects that the source stops owning but that stay in Infrahub."
+        default=0, description="The number of objects that the source will no longer own. The objects stay in Infrahub."
     )
     forced: int = Field(
         default=0, description="The number of fields whose ownership the plan takes from other sources."
@@ -107,8 +114,8 @@ class PlannedChanges(View):
     matched: int = Field(
         default=0,
         exclude_if=lambda count: not count,
-        description="The number of suspected renames in which the object keeps its name, "
-        "because the source is not allowed to change the name.",
+        description="The number of objects that appear to be renamed in the source, but keep their names in "
+        "Infrahub. The source is not allowed to rename these objects.",
     )
     names: dict[str, list[str]] = Field(
         default={},

@@ -174,7 +174,9 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             async with self._gateway.fetch(query, {"ids": [client_id]}, subject) as data:
                 count = mutations.count_objects_with_id(client_id, data, operation.kind)
         except DestinationReadError as error:
-            reason = f"its id is in use, but reading it back failed. {error.message}"
+            reason = (
+                f"the new object's id is already in use, but the object with that id could not be read. {error.message}"
+            )
             raise self._build_unknown_error(operation, exchange, ResponseCause.UNCONFIRMED, reason) from None
         if count == 0:
             raise self._build_unknown_error(operation, exchange, ResponseCause.CLIENT_ID_IN_USE)
@@ -309,7 +311,7 @@ def _warn_about_null_peers(operation: PlannedOperation, kind: Kind) -> None:
         return
     for name in find_unsent_nulls(operation, kind):
         _log.warning(
-            "null relationship omitted, the existing peer is kept",
+            "a null relationship was not sent to Infrahub, so the existing link is kept",
             operation_id=operation.operation_id,
             kind=operation.kind,
             field=name,
@@ -330,12 +332,14 @@ def _require_target(operation: PlannedOperation) -> None:
     """Refuse a delete that the plan only reports, and an update without a node id."""
     if operation.is_recorded_delete:
         raise ProvenUnwrittenError(
-            f"Operation {operation.operation_id} only reports the delete of a {operation.kind}, and cannot be applied.",
+            f"Operation {operation.operation_id} cannot be applied, because it only reports that a {operation.kind} "
+            "is missing from the source.",
             next_action="skip the operation, and delete the object by hand if needed",
         )
     if operation.created_by is not None and operation.destination_id is None:
         raise ProvenUnwrittenError(
-            f"Update {operation.operation_id} changes a {operation.kind} that {operation.created_by} did not create.",
+            f"Update {operation.operation_id} changes a {operation.kind} that operation {operation.created_by} should "
+            "have created, but did not.",
             next_action="fix the operation that creates the object first",
         )
     if operation.action == "update" and operation.destination_id is None:

@@ -173,5 +173,5 @@ def count_objects_with_id(node_id: str, data: Mapping[str, Any], kind: str) -> i
     count = parse_count(data, kind)
     edges = data[kind]["edges"]
     if len(edges) > count or any(edge != {"node": {"id": node_id}} for edge in edges):
-        raise ValueError("the response lists another object")
+        raise ValueError("the response lists an object that was not requested")
     return count

@@ -73,7 +73,7 @@ class InfrahubPeerResolver:
             raise PeerAmbiguousError(
                 f"Operation {peer.operation_id} refers to {peer.label}, which matches at least {len(ids)} objects: "
                 f"{self._gateway.redact(', '.join(ids))}.",
-                next_action="delete or rename all but one of them, or refer to the peer by its full key",
+                next_action="delete or rename all but one of them, or include all identifying fields in the reference",
             )
         return ids[0]
 
@@ -90,7 +90,7 @@ class InfrahubPeerResolver:
             return [peer.kind]
         candidates = [kind for kind in kinds if _covers_key(self._schema.kinds[kind], peer.identity)]
         if not candidates:
-            raise peer.build_invalid_error(f"the reference has no complete key for any kind of {peer.kind}")
+            raise peer.build_invalid_error(f"the reference lacks the fields that are needed to identify a {peer.kind}")
         return candidates
 
     async def _find_ids(self, kind: str, peer: _Peer) -> list[str]:
@@ -263,12 +263,15 @@ class _Peer:
     def build_missing_error(
         self,
         reason: str,
-        next_action: str = "create the peer at the destination or in an earlier operation, then resume the run",
+        next_action: str = "create the referenced object in Infrahub or in an earlier operation, then resume the run",
     ) -> PeerNotFoundError:
         return PeerNotFoundError(self._explain(reason), next_action=next_action)
 
     def build_invalid_error(self, reason: str) -> PeerNotFoundError:
-        next_action = "make a fresh plan in which the reference has every field of the peer's key, with the right type"
+        next_action = (
+            "make a fresh plan in which the reference has every identifying field of the related object, "
+            "each with the right type"
+        )
         return PeerNotFoundError(self._explain(reason), next_action=next_action, remedy=Remedy.REPLAN)
 
     def _explain(self, reason: str) -> str:

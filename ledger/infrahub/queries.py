@@ -113,7 +113,7 @@ def parse_count(data: Mapping[str, Any], kind: str) -> int:
     """Return the total of a first page, which must list an object unless the total is zero."""
     count = parse_total(data, kind)
     if bool(get_edges(data[kind])) != bool(count):
-        raise ValueError("the count contradicts the listed objects")
+        raise ValueError("the total in the response does not match the objects that it lists")
     return count
 
 

@@ -253,15 +253,15 @@ class ResponseCause(Enum):
     """
 
     CONFIRMED = ("`ok: true` and the expected node id", "")
-    STALE_ID = ("the recorded id is unknown", "check why the object was deleted", Remedy.REPLAN)
+    STALE_ID = ("Infrahub has no object with the recorded id", "check why the object was deleted", Remedy.REPLAN)
     ID_OF_OTHER_KIND = ("the recorded id belongs to another kind", "check why the object was replaced", Remedy.REPLAN)
     CLIENT_ID_IN_USE = (
-        "the client id of a create is already in use",
+        "the id that apply-ledger chose for a new object is already in use",
         "check whether the object was deleted or is on another branch",
         Remedy.REPLAN,
     )
     DUPLICATE_ID = (
-        "several objects have the client id, because attempts overlapped",
+        "overlapping attempts to create an object left several objects with the same id",
         "delete the object at the destination once for each duplicate",
         Remedy.REPLAN,
     )
@@ -281,7 +281,7 @@ class ResponseCause(Enum):
     PERMISSION_DENIED = ("HTTP 403, or a missing permission", "grant the missing permission to the token's account")
     BRANCH_UNAVAILABLE = (
         "HTTP 404, or a branch that is missing, merged or behind main",
-        "check the address and that the branch exists and is not merged, and rebase it if it is behind main",
+        "check the address, and that the branch exists and is not merged; if the branch is behind main, rebase it",
     )
     INVALID_REQUEST = (
         "an unknown field or an invalid variable",
@@ -289,14 +289,15 @@ class ResponseCause(Enum):
         Remedy.REPLAN,
     )
     KEY_ELSEWHERE = (
-        "the key belongs to an object that is not visible here",
-        "rebase the branch if the key is in use on main, or change the key if a sibling kind uses it",
+        "the unique key is already used by an object on another branch or of another kind",
+        "rebase the branch if the key is in use on main, or change the key if another kind with the "
+        "same generic uses it",
         Remedy.REPLAN,
     )
     NOT_UNIQUE = (
         "a uniqueness constraint is violated",
-        "find the conflicting object, which may be on main only or of a sibling kind; rebase the branch or correct the "
-        "source or mapping",
+        "find the conflicting object, which may exist only on main, or belong to another kind with the same generic; "
+        "then rebase the branch or correct the source or mapping",
         Remedy.REPLAN,
     )
     REFUSED = ("any other error", "correct the problem in the source, the mapping or the destination", Remedy.REPLAN)

@@ -45,7 +45,7 @@ class InfrahubSettings(BaseModel):
         if "@" in parts.netloc or parts.query or parts.fragment:
             raise ConfigurationError(
                 "The Infrahub address must not contain user info, a query or a fragment.",
-                next_action="remove it from the address, and put the token in INFRAHUB_API_TOKEN or a token file",
+                next_action="remove that part of the address, and put the token in INFRAHUB_API_TOKEN or a token file",
             )
         return url.strip().rstrip("/")
 

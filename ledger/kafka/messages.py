@@ -241,6 +241,6 @@ def _build_refusal(message: str, part: str, *, expected: str, found: str) -> Ref
         checked=f"the message's {part}",
         expected=expected,
         found=found,
-        next_action="publish the commit with the workers' version of `apply-ledger commit`, "
-        "or follow docs/reference/messages.md",
+        next_action="run `apply-ledger commit` with the same version of apply-ledger as the workers, or follow "
+        "docs/reference/messages.md",
     )

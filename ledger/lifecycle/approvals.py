@@ -70,7 +70,7 @@ class Approval(BaseModel):
     run_id: str
     state: Literal["waiting", "approved", "superseded", "rejected", "lifted", "withdrawn"] = Field(
         default="waiting",
-        description="The state of the request. A rejection becomes `lifted` if a person cancels it, or "
+        description="The state of the approval request. A rejection becomes `lifted` if a person cancels it, or "
         "`withdrawn` if the source no longer asks for any of the rejected changes.",
     )
     request: ApprovalRequested
@@ -81,8 +81,8 @@ class Approval(BaseModel):
     superseded_by: str | None = None
     is_narrowed: bool = Field(
         default=False,
-        description="Whether some changes were removed from the request. Any other changes moved to the run "
-        "`remainder`.",
+        description="Whether some changes were removed from the approval request. If any changes remain, `remainder` "
+        "names the new run that contains them.",
     )
     remainder: str | None = Field(
         default=None, description="The new run that contains the changes that were neither rejected nor withdrawn."

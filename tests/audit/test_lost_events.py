@@ -281,7 +281,7 @@ async def test_commands_write_nothing_after_a_restore_until_the_loss_is_accepted
     assert cli.mutations() == 0
 
     advice = cli.expect(ExitCode.DONE, *ACCEPT, "--actor", "grace")
-    assert "revocations" in advice
+    assert "Revoke those tokens" in advice
     assert "Kafka" in advice
     cli.expect(ExitCode.STALE, "apply", *reviewed(planned), "--allow-stale")
     release_next_pass(cli)

@@ -46,7 +46,7 @@ async def test_external_server_is_migrated_and_used(cli: CommandLine) -> None:
     printed = [cli.expect(1, "runs"), cli.expect(1, "migrate"), cli.expect(0, "migrate", **admin)]
     assert "migrate" in printed[0]
     assert "APPLY_LEDGER_ADMIN_DSN" in printed[1]
-    assert "grant ledger_writer" in printed[2]
+    assert "granted the role ledger_writer" in printed[2]
     await execute(server.geturl(), f"grant ledger_writer to {name}")
     printed += [cli.expect(0, *SYNC), cli.expect(0, "runs"), cli.expect(1, "down")]
     assert "up to date" in cli.expect(0, "migrate", "--status")

@@ -112,7 +112,7 @@ def test_pass_counts_unclaimed_objects_and_plan_lists_them(cli: CommandLine) -> 
 
     result = cli.sync()
     assert (result["run"]["planned"], result["plan"]["omissions"]["unclaimed"]) == (1, 3)
-    assert "3 objects in Infrahub that no source claims" in cli.expect(0, "sync", "--yes")
+    assert "3 objects in Infrahub that no source supplies" in cli.expect(0, "sync", "--yes")
 
 
 @pytest.mark.slow

@@ -128,7 +128,7 @@ def test_drift_does_not_take_the_writes_of_a_frozen_run_for_edits(own: CommandLi
 def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(own: CommandLine) -> None:
     run = freeze_during_sync(own)
     assert [item["status"] for item in own.read(0, "runs")] == ["frozen", "applied"]
-    assert "Nothing waits" not in own.expect(0, "status")
+    assert "Nothing is waiting" not in own.expect(0, "status")
     assert "INC-1" in own.expect(0, "runs", "show", run["run_id"])
     own.plan()
 

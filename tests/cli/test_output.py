@@ -262,7 +262,7 @@ def test_abandoned_operation_is_shown_as_possibly_written(
 ) -> None:
     marker = {"in_flight": {"run_id": "run-1", "ordinal": 7073, "attempt": 2}}
     stalled = " ".join(_render(capsys, state="open", running=True, **marker))
-    assert "in flight: operation 7,073, attempt 2, counted as not attempted; it may have been written" in stalled
+    assert "in flight: operation 7,073, attempt 2; it may have been written, but is counted as not attempted" in stalled
     assert "in flight" not in " ".join(_render(capsys, state="open", running=True, writer=WRITER, **marker))
 
 

@@ -133,7 +133,7 @@ def test_every_exit_code_is_documented() -> None:
         (f"diff --from-plan {RUN} --prune", "cannot be combined with --prune"),
         (f"diff --from-plan {RUN} --branch other", "cannot be combined with --branch"),
         ("apply", "--run-id ID"),
-        (f"apply {RUN} --run-id {RUN}", "exactly one way"),
+        (f"apply {RUN} --run-id {RUN}", "either with RUN alone"),
         (f"apply {RUN} --wait-timeout inf", "not a number of seconds"),
         (f"apply {RUN} --dry-run --wait-timeout 1", "--wait-timeout has no effect"),
         (f"apply {RUN} --replan", "Pass --expected-checksum"),

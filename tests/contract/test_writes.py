@@ -156,7 +156,7 @@ async def test_rebase_resolves_constraint_conflict_with_main(session: Session) -
     device_id = session.write("ProbeDeviceUpsert", device, branch="main").id
     branch = session.new_branch("fork")
     existing_id = session.write("ProbePortUpsert", {**values(name="p1"), "device": peer(device_id)}, branch="main").id
-    with pytest.raises(OutcomeUnknownError, match="may be on main only") as caught:
+    with pytest.raises(OutcomeUnknownError, match="may exist only on main") as caught:
         await Surface(session, branch=branch).apply(port(session))
     assert caught.value.remedy is Remedy.REPLAN
     rebase(session, branch)
@@ -175,7 +175,7 @@ async def test_new_key_resolves_conflict_with_sibling_kind(session: Session) -> 
     create_site_and_device(session)
     site = session.find("ProbeSite", {"name__value": session.name("site")}, "id").node["id"]
     rack = session.write("ProbeRackUpsert", {**values(name="r1"), "site": peer(site)}).id
-    with pytest.raises(OutcomeUnknownError, match="if a sibling kind uses it") as caught:
+    with pytest.raises(OutcomeUnknownError, match="if another kind with the same generic uses it") as caught:
         await Surface(session).apply(cabinet(session, "r1"))
     assert rack in caught.value.message
     assert await Surface(session).apply(cabinet(session, "c1"))

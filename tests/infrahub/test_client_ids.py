@@ -143,7 +143,7 @@ INCONCLUSIVE: dict[str, ScriptedResponse] = {
 @pytest.mark.rules("G5", "G6", "G11")
 @pytest.mark.parametrize("read_back", INCONCLUSIVE.values(), ids=INCONCLUSIVE)
 async def test_inconclusive_read_back_can_be_resumed(read_back: ScriptedResponse) -> None:
-    with pytest.raises(OutcomeUnknownError, match="its id is in use") as caught:
+    with pytest.raises(OutcomeUnknownError, match="id is already in use, but") as caught:
         await apply(ScriptedInfrahub(), SITE, in_use(), *[read_back] * 4)
     assert (caught.value.sent, caught.value.remedy) == (True, Remedy.RETRY)
     assert "resume the run" in caught.value.next_action

@@ -111,7 +111,7 @@ async def test_missing_peer_error_names_peer_and_operation() -> None:
         await resolve_peer(ScriptedInfrahub(), "LabSite", {"name": "dc1"}, found("LabSite"))
     assert isinstance(caught.value, ProvenUnwrittenError)
     message = str(caught.value)
-    assert all(part in message for part in ("LabSite", "dc1", OPERATION, "Create the peer"))
+    assert all(part in message for part in ("LabSite", "dc1", OPERATION, "Create the referenced object"))
 
 
 @pytest.mark.rules("P81", "P82", "P132")
@@ -208,7 +208,7 @@ async def test_unusable_identity_is_rejected_before_query(kind: str, identity: d
     with pytest.raises(PeerNotFoundError) as caught:
         await resolve_peer(server, kind, identity)
     assert server.sent == []
-    assert "create the peer" not in caught.value.next_action
+    assert "create the referenced object" not in caught.value.next_action
     assert "pa55word" not in str(caught.value)
 
 

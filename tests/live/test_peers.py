@@ -44,7 +44,9 @@ async def test_lookup_caches_hits_but_not_misses(live: LiveSurface) -> None:
     for _ in range(2):
         with pytest.raises(PeerNotFoundError) as missed:
             await resolve_peer(live, "OrganizationManufacturer", name="Arista")
-    assert_error_mentions(missed.value, "OrganizationManufacturer", "Arista", next_action="create the peer")
+    assert_error_mentions(
+        missed.value, "OrganizationManufacturer", "Arista", next_action="create the referenced object"
+    )
     assert len(live.queries(b"query Peer")) == 2, "a miss is not cached"
     document, values = last_query(live)
     assert "OrganizationManufacturer(name__value: $v0" in document

@@ -174,7 +174,7 @@ def test_excluded_rows_go_to_no_other_kind(trial: Trial) -> None:
         (["dcim.site=AcmeSite"], "no table dcim.site (did you mean dcim.sites?)"),
         (["site=AcmeSight"], "no kind AcmeSight (did you mean AcmeSite?)"),
         (["site"], "not of the form TABLE=KIND"),
-        (["site=none", "--pair", "site=new"], "paired twice"),
+        (["site=none", "--pair", "site=new"], "given twice"),
         (["site=new", "--no-extension"], "needs a schema extension"),
     ],
 )

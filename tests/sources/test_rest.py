@@ -232,7 +232,10 @@ def test_private_certificate_is_accepted_on_request(settings: dict[str, Any]) ->
 
 @pytest.mark.parametrize(
     ("host", "ca_file", "advice"),
-    [("127.0.0.1", None, "Set the source's ca_file"), ("127.1", str(CERTIFICATE), "host that the certificate names")],
+    [
+        ("127.0.0.1", None, "Set the source's ca_file"),
+        ("127.1", str(CERTIFICATE), "host name that is listed in the certificate"),
+    ],
 )
 def test_untrusted_server_gets_no_request(host: str, ca_file: str | None, advice: str) -> None:
     with serve_recording("netbox", tls=True) as server, pytest.raises(SourceUnreadableError, match=advice):
