@@ -118,7 +118,8 @@ class Intake:
             return commit if is_same_claim else uploaded  # An unverified name keeps the message's location.
         if await self._ledger.uploads.names_upload(commit):  # In the inbox, it would use up the uploader's run ID.
             raise RefusalError(
-                f"The commit of run {commit.run_id} names an uploaded plan, but was not uploaded with a valid token.",
+                f"The commit of run {commit.run_id} refers to an uploaded plan, but the commit itself was not "
+                "uploaded with a valid token.",
                 checked="the commit of an uploaded plan",
                 expected="a commit that was uploaded with a valid token",
                 found="another commit, or a revoked or expired token",

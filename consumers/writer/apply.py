@@ -307,7 +307,11 @@ class ApplyLoop:
         await self._log.finish([self._inbox_id])
         if self._history.skipped:
             count = len(self._history.skipped)
-            _log.info("recorded deletes were not executed", run_id=self._history.run_id, count=count)
+            _log.info(
+                "objects that are not in the source were listed in the plan, but not deleted",
+                run_id=self._history.run_id,
+                count=count,
+            )
 
     async def _end_on_failure(self, operation_id: str, outcome: Outcome) -> None:
         # A refusal proves nothing about an earlier attempt whose response was lost (G5).
@@ -400,7 +404,11 @@ def classify_crash() -> OperationUnknown:
 
 def classify_stopped_request(error: ApplyLedgerError, *, sent: bool) -> OperationUnknown:
     """Return the outcome after the lease guard stopped a request. ``sent`` means that a write preceded it."""
-    return _build_unknown(error.code, "Too little time was left on the lease to finish this operation.", sent=sent)
+    return _build_unknown(
+        error.code,
+        "The writer's lease (its lock on the destination) was too close to expiry to finish this operation.",
+        sent=sent,
+    )
 
 
 def _can_retry(outcome: Outcome, *, is_sure_refusal: bool) -> bool:

@@ -53,9 +53,9 @@ async def check_default_branch(freezes: FreezeQueries, binding_id: int, base_id:
     if freeze is None or await freezes.get(binding_id) is not None:
         return ()
     return DefaultBranchFrozenError(
-        f"The plan has writes that reach every branch, and {freeze.describe()}",
+        f"The plan changes data that all branches share, but {freeze.describe()}",
         checked=f"the branch-agnostic writes of run {run_id}",
         expected="a default branch that is not frozen",
         found="a freeze",
-        next_action=f"when it is unfrozen, sync again or run `apply-ledger resume {run_id}`",
+        next_action=f"when the default branch is unfrozen, sync again or run `apply-ledger resume {run_id}`",
     ).findings

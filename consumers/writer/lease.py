@@ -281,7 +281,8 @@ class LeaseGuard:
         seconds_left = self._keeper.seconds_left
         if seconds_left < self._keeper.settings.request_budget:
             raise LeaseExpiringError(
-                f"The request was not sent, because only {max(seconds_left, 0):.2f} s remain on the lease.",
+                "The request was not sent, because the writer's lease (its lock on the destination) expires in "
+                f"{max(seconds_left, 0):.2f} s.",
                 next_action="wait for the run to continue after the lease is renewed",
             )
         if write:

@@ -50,8 +50,14 @@ def describe_leftover_settings(policy: PolicyChanged, declared: Collection[str])
         if value == default:
             continue
         reset = "{}" if name == "precedence" else _format_value(default)
-        message = f"The recorded {name} = {_format_value(value)} is still in force, but is not in the settings."
-        advice = f"Add it to the [[destination]], or set {name} = {reset} there and restart any worker."
+        message = (
+            f"{name} = {_format_value(value)} is not in the settings, but is still in force because the ledger "
+            "recorded it earlier."
+        )
+        advice = (
+            f"To keep the setting, add it to the [[destination]]. To remove it, set {name} = {reset} there and "
+            "restart any worker."
+        )
         descriptions.append((message, advice))
     return descriptions
 
@@ -93,8 +99,8 @@ async def record_policy(
         policy = policy.model_copy(update=declared)
     elif ignored := policy.list_differences(declared):
         _log.warning(
-            "these settings differ from the recorded policy, "
-            "and are ignored until `apply-ledger work` starts with them",
+            "these settings differ from those recorded in the ledger, and are ignored until you start `apply-ledger "
+            "work` with the new values",
             settings=", ".join(ignored),
         )
     if not is_worker_start:  # A recorded rule would silently stop matching once its kind is renamed.
@@ -117,13 +123,13 @@ async def record_inheritance(session: WriterSession, base: DestinationBinding) -
     await session.keeper.record(policy, key=position)
 
     log = _log.bind(url=binding.url, branch=binding.branch)
-    log.info("no worker declares this branch any more, so the branch inherits the default branch's policy")
+    log.info("this branch is no longer in any worker's settings, so the branch inherits the default branch's policy")
     if kept := policy.list_differences(dict(inherit_policy(base_policy, None))):
         log.warning(
             "these stricter settings from the branch's former [[destination]] are still in force",
             settings=", ".join(kept),
-            next_action="To remove these settings, start a worker once with a [[destination]] for the branch "
-            "that sets them to their defaults.",
+            next_action="To remove these settings, add a [[destination]] for the branch, set them to their defaults "
+            "there, and start a worker once.",
         )
 
 

@@ -86,7 +86,7 @@ def describe_exception(run_id: str, exception: Exception) -> Sequence[Finding]:
         checked="the plan, before the first write",
         expected="a completed check",
         found=f"internal error: {type(exception).__name__}",  # Its text may contain secrets (G12).
-        next_action="report the traceback in the log, then resume the run with a fixed version",
+        next_action="report the traceback in the log, then resume the run once the bug in apply-ledger is fixed",
     ).findings
 
 

@@ -32,7 +32,8 @@ async def require_single_binding(
         if not is_identified or await ledger.servers.is_url_in_use(alias.url):
             raise ConfigurationError(
                 f"{alias} is declared as an alias, but the ledger already records it as a destination.",
-                next_action="start again without log_url or, if both addresses have a log, declare only one of them",
+                next_action="remove the log_url setting and start again; if the ledger has a log for each address, "
+                "declare only one of the addresses",
             )
 
 
@@ -45,7 +46,7 @@ async def require_single_log(servers: ServerQueries, url: str, deployment_id: st
         raise UnknownAddressError(
             f"The Infrahub at {url} is the one that the ledger knows as {known_url}.",
             next_action=f'declare a [[destination]] in apply-ledger.toml with url = "{url}" and '
-            f'aliases = ["{known_url}"] or, if it is a copy of that server, with separate = true',
+            f'aliases = ["{known_url}"]; if the server is a copy, set separate = true instead of aliases',
         )
 
 

@@ -455,7 +455,7 @@ def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
             return f"{applied}, and overwrote {format_count(overwritten_edits, 'manual edit')}"
         return applied
     if run.state is RunState.PROPOSED:
-        return "is proposed, and waits for a merge"
+        return "is waiting for its Proposed Change to be merged"
     if run.state is RunState.WAITING and run.approval is not None:
         reasons = " and ".join(hold.reason for hold in run.approval.request.holds)
         return f"waits for approval, because {shorten_text(reasons)}" if reasons else "waits for approval"

@@ -86,7 +86,7 @@ class Proposal(View):
         "Proposed Change.",
     )
     id: str | None = Field(default=None, description="Infrahub's ID of the Proposed Change, once it is open.")
-    started_at: datetime = Field(description="When the latest attempt to deliver the run began.")
+    started_at: datetime = Field(description="When the writer last began to prepare the Proposed Change.")
     opened_at: datetime | None = None
     ended_at: datetime | None = Field(
         default=None, description="When the ledger learned that the Proposed Change was merged or closed."
@@ -120,7 +120,8 @@ class Backlog(View):
     """The proposal or run that a source's new changes are waiting for, and the number of postponed changes."""
 
     proposal: Proposal | None = Field(
-        default=None, description="The source's open Proposed Change, unless the new plan closes it."
+        default=None,
+        description="The source's open Proposed Change. Null if there is none, or if the new plan closes it.",
     )
     approved_run: str | None = Field(
         default=None, description="The approved run that is next in line to open a Proposed Change."

@@ -69,7 +69,7 @@ class Attempt(View):
     error: str | None = None
     refused: bool = Field(
         default=False,
-        description="Whether Infrahub refused the write. A refusal does not prove that nothing was written.",
+        description="Whether Infrahub refused the write. Infrahub may have changed data even so.",
     )
     effect: Effect | None = Field(
         default=None,
@@ -271,12 +271,15 @@ class Run(View):
     # What has happened since
 
     state: RunState = RunState.OPEN
-    running: bool = Field(default=False, description="Whether the run has started or resumed and not ended since.")
+    running: bool = Field(default=False, description="Whether the run is in progress, according to the log.")
     applied: int = 0
     skipped: int = 0
     created: int = Field(default=0, description="The number of objects that the run has created.")
     updated: int = 0
-    deleted: int = Field(default=0, description="The number of objects that the run has deleted, cascades included.")
+    deleted: int = Field(
+        default=0,
+        description="The number of objects that the run has deleted, including dependents such as a switch's ports.",
+    )
     started_at: Timestamp | None = None
     started_position: Position | None = None
     resumed_from: int = Field(
@@ -286,7 +289,8 @@ class Run(View):
     ending: Ending | None = None
     freshness: Freshness | None = Field(
         default=None,
-        description="The mode and result of the latest check that the plan still matches the data in Infrahub.",
+        description="The mode and result of the latest freshness check, which looks for changes made in Infrahub "
+        "since planning.",
     )
     approval: Approval | None = None
     planned_changes: PlannedChanges | None = Field(
@@ -299,7 +303,7 @@ class Run(View):
     failure: Failure | None = None
     attempts: list[OperationAttempts] = Field(default=[], description="The operations whose first attempt failed.")
     timeline: list[RunStep] = Field(default=[], description="The lifecycle events, oldest first.")
-    position: Position = Field(default=0, description="The position of the run's latest event.")
+    position: Position = Field(default=0, description="The position of the run's latest event in the log.")
     events: int = Field(default=0, description="The number of events that belong to the run.")
     unrecognised_events: int = 0
 
@@ -313,14 +317,14 @@ class Run(View):
     )
     writer: ActiveWriter | None = None
     in_flight: InFlightView | None = None
-    served: bool = Field(default=False, description="Whether a worker serves the destination.")
+    served: bool = Field(default=False, description="Whether a worker process is running for the destination.")
     freeze: Freeze | None = Field(
         default=None, exclude_if=lambda value: value is None, description="The change freeze that is blocking the run."
     )
     branch_binding_id: int | None = Field(
         default=None,
-        description="The binding ID of the branch that was created for the run's Proposed Change. The run's "
-        "counts and attempts come from that branch.",
+        description="The destination ID of the branch that was created for the run's Proposed Change. The run's "
+        "counts and `attempts` describe the writes to that branch.",
     )
     plan_stored: bool = Field(default=False, description="Whether a writer has verified and stored the plan.")
     is_replaced: bool = Field(
@@ -329,7 +333,9 @@ class Run(View):
         "sync of the same source has succeeded.",
     )
     replaced_by: str | None = Field(
-        default=None, description="The later run that replaced this run. Null if the later sync had nothing to commit."
+        default=None,
+        description="The later run that replaced this run. Null if this run was replaced by a sync that had nothing "
+        "to commit.",
     )
     successor: str | None = Field(
         default=None,

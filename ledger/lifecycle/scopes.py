@@ -116,7 +116,8 @@ class Scope:
         """Return a finding for each forbidden kind that some changes affect. The changes may be invalid."""
         if self.entries is None and self._is_required:
             error = OutOfScopeError(
-                f"The destination accepts only sources with a scope, but no scope is set for '{self.source}'.",
+                "The destination requires each source to have a scope (the kinds that it may write), but no scope is "
+                f"set for '{self.source}'.",
                 checked="the source of the plan",
                 expected="a source that has a scope (require_scope)",
                 found=self.source,
@@ -242,7 +243,7 @@ def check_committer(
         ).findings
     if token_sources is not None and source not in token_sources:
         return OutOfScopeError(
-            f"{principal} may not act for source '{source}'.",
+            f"{principal} may not commit plans for source '{source}'.",
             checked="the sources of the committer's token",
             expected=shorten_text(", ".join(token_sources), 300),
             found=source,

@@ -108,7 +108,7 @@ def _resolve_field(name: str, schema: DestinationSchema) -> list[str]:
         raise _build_error(f"the unknown field {kind}.{with_close_match(field, known)}")
     paths = [path for node_kind in node_kinds for path in _iter_owned_ends(node_kind, field, schema)]
     if node_kinds and not paths:
-        raise _build_error(f"{name}, which has no owner because the list combines the links from all sources")
+        raise _build_error(f"{name}, which has no owner because it is a list of links that all sources can add to")
     return paths
 
 
@@ -129,7 +129,7 @@ def _iter_owned_ends(kind: str, field: str, schema: DestinationSchema) -> Iterat
 
 def _build_error(found: str) -> ConfigurationError:
     return ConfigurationError(
-        f"The destination's precedence names {found}.",
+        f"The destination's precedence setting refers to {found}.",
         next_action="correct or remove that entry of [destination.precedence] in the writer's apply-ledger.toml, "
         "and restart any worker",
     )

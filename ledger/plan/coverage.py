@@ -338,7 +338,7 @@ class CoverageLine(StrictModel):
         if self.entry is None and self.action not in ("remove", "skip"):
             yield "the mapping entry is missing"
         if self.unstored and not self.is_only_reported:
-            yield "unstored requires a skipped object that the plan neither takes over nor releases"
+            yield "unstored requires a skipped object, and the plan must not take or release ownership of it"
 
     def _derive_id(self) -> str | None:
         action = _OPERATION_ACTION.get(self.action)

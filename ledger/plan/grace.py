@@ -43,7 +43,8 @@ class GraceGroup(BaseModel):
     model_config = ConfigDict(frozen=True)
 
     due_at: AwareDatetime | None = Field(
-        description="When the deletes are due. Null until the plan that starts the grace period is applied or merged."
+        description="When the grace period ends and the objects can be deleted. Null until the period starts, which "
+        "happens when the plan is applied or merged."
     )
     kind: SafeText
     count: int

@@ -155,7 +155,9 @@ class RelationshipReference(StrictModel):
     def _validate_peers(self) -> Self:
         kinds = self.peer_kinds
         if kinds is not None and (len(kinds) != len(self.peers) or len(set(kinds)) < 2):
-            raise ValueError(f"peer_kinds of {self.field!r} must have one kind per peer, and not all the same")
+            raise ValueError(
+                f"peer_kinds of {self.field!r} must have one kind per peer, and at least two different kinds"
+            )
         if self.cardinality == "one" and len(self.peers) > 1:
             raise ValueError(f"relationship {self.field!r} has cardinality one and {len(self.peers)} peers")
         if not all(self.peers):
@@ -310,7 +312,7 @@ class PlannedOperation(StrictModel):
         problems = []
         clears_peer = any(reference.is_clear for reference in self.relationships or ())
         if self.action != "update" and (self.step or clears_peer):
-            problems.append(f"a {self.action} must not have a step or a relationship with cardinality one and 0 peers")
+            problems.append(f"a {self.action} must not have a step, or clear a relationship with cardinality one")
         if self.created_by is not None and (self.step is None or self.destination_id is not None):
             problems.append("created_by requires a step and no destination_id")
         if self.created_by and self.created_by != canonical_operation_id("create", self.kind, self.identity):
@@ -319,7 +321,9 @@ class PlannedOperation(StrictModel):
             first = self.cascade[0] if self.cascade else None
             starts_with_object = first is not None and (first.id, first.kind) == (self.destination_id, self.kind)
             if self.action != "delete" or not starts_with_object:
-                problems.append("only a delete has a cascade, which starts with the object in destination_id")
+                problems.append(
+                    "only a delete may have a cascade, and the cascade must start with the object in destination_id"
+                )
         return problems
 
     def _check_identity(self) -> list[str]:

@@ -315,7 +315,8 @@ def require_applicable(manifest: PlanManifest) -> None:
     version = manifest.format_version
     if version not in APPLICABLE_FORMATS:
         raise PlanFormatApplyUnsupportedError(
-            f"A plan in format {version} cannot be applied because its updates have no destination id.",
+            f"A plan in format {version} cannot be applied because it does not record the ids of the objects to "
+            "update.",
             checked=f"the plan format of run {manifest.run_id}",
             expected=f"plan format {FORMAT_VERSION} or {EXTENDED_FORMAT_VERSION}",
             found=f"format {version}, which can only be reviewed",

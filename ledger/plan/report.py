@@ -53,7 +53,8 @@ class Problem(Finding):
         description="The number of other objects that cannot be applied because they depend on the affected objects.",
     )
     unlinked: int = Field(
-        default=0, description="The number of objects for which this problem prevents an optional link from being set."
+        default=0,
+        description="The number of objects that have an optional link which cannot be set because of this problem.",
     )
     occurrences: tuple[Finding, ...] = Field(
         default=(),
@@ -149,11 +150,11 @@ class Omissions(BaseModel):
     )
     kept_objects: int = Field(
         default=0,
-        description="The number of objects that have left the source, but that a person chose to keep. It includes the"
-        " objects that would have been deleted with them.",
+        description="The number of objects that have left the source, but that a person chose to keep. The number "
+        "includes dependent objects, such as a switch's ports.",
     )
     kept_by_run: dict[str, int] = Field(
-        default={}, description="The `kept_objects` count, broken down by the ID of the rejected run."
+        default={}, description="The `kept_objects` count for each run whose deletes were rejected, by run ID."
     )
     adopted_objects: int = Field(
         default=0,
@@ -171,11 +172,16 @@ class Omissions(BaseModel):
         " plan lists individually are not counted.",
     )
     unmatched_rows: int = Field(
-        default=0, description="The number of `update_only` rows that match no object in Infrahub."
+        default=0,
+        description="The number of source rows that match no object in Infrahub, and create none because of "
+        "`update_only`.",
     )
-    has_unselected: bool = Field(default=False, description="Whether `--only` leaves out changes or problems.")
+    has_unselected: bool = Field(
+        default=False, description="Whether the `--only` option excluded any changes or problems from the plan."
+    )
     grace: GraceSummary = Field(
-        default=GraceSummary(), description="The objects whose deletes wait for the `prune_after` grace period to end."
+        default=GraceSummary(),
+        description="The objects that are not deleted until the `prune_after` grace period ends.",
     )
     unmapped: UnmappedValues | None = Field(
         default=None,

@@ -304,7 +304,7 @@ def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) 
     for relationship in kind.relationships.values():
         if not relationship.optional and not relationship.read_only and relationship.name not in present:
             expected = "a peer, because the relationship is mandatory"
-            advice = "name a peer in the source or the mapping, in place of a blank cell, 'N/A' or '-'"
+            advice = "name the linked object in the source or the mapping; a blank cell, 'N/A' or '-' is not a name"
             yield subject.mismatch_error(relationship.name, expected, "none", advice=advice)
 
 

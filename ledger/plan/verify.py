@@ -243,7 +243,7 @@ def _describe_snapshot(run_dir: Path, relative: str) -> str:
     from ledger.plan.snapshots import snapshot_digest  # Importing pyarrow is slow, and many plans have no snapshot.
 
     if not relative.startswith(f"{SOURCE_SIDE}/"):
-        return f"a path outside the source side {SOURCE_SIDE}/"
+        return f"a path outside the snapshot directory {SOURCE_SIDE}/"
     try:
         digest, row_count = snapshot_digest(resolve_inside(run_dir, relative))
     except InvalidPlanError as exc:

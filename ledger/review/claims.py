@@ -48,9 +48,9 @@ def add_held_losses(resources: Sequence[Resource], claims: Iterable[ClaimChange]
         if change.loss is None:
             continue
         lost = ", ".join(change.loss.fields) or "this object"
-        reason = f"The source releases {lost}, which other sources may then overwrite."
+        reason = f"The source releases ownership of {lost}, which other sources may then overwrite."
         if change.node in in_grace:
-            reason = "The source releases this object, and prunes it after the grace period."
+            reason = "The source releases ownership of this object, and deletes the object after the grace period."
         line = _build_line(change, change.loss.identity, reason=reason)
         losses[change.node] = Resource(line, Change(change.node, change.kind, claim=change))
     others = []

@@ -17,7 +17,7 @@ from ledger.plan.saved import Resource, SavedPlan
 from ledger.review.changes import split_numbers
 from ledger.review.printer import Printer
 
-_TITLE = "Left alone ({:,}): in a grace period. These objects are pruned when their grace period ends."
+_TITLE = "Left alone ({:,}): in a grace period. These objects are deleted when their grace period ends."
 
 
 def print_grace(printer: Printer, saved: SavedPlan, resources: Sequence[Resource], *, detail: bool) -> None:

@@ -48,11 +48,12 @@ class FieldDiff(BaseModel):
     old: str | None = None
     new: str | None = None
     diff: Sequence[str] = Field(
-        default=(), description="The lines of text or the linked objects that differ. A long diff is truncated."
+        default=(),
+        description="A diff of the field's text, or of its list of linked objects. A long diff is truncated.",
     )
     warning: str | None = None
     edit_author: EditAuthor | None = Field(
-        default=None, description="The author of the manual edit that set the old value, according to the plan."
+        default=None, description="Who set the old value by hand in Infrahub, as recorded in the plan."
     )
 
 
@@ -91,7 +92,9 @@ class ObjectChange(BaseModel):
         default=(), description="Any further reasons why the change needs approval, in addition to `hold`."
     )
     rejected: bool = Field(default=False, description="Whether a person has rejected this change of the plan.")
-    is_branch_agnostic: bool = Field(description="Whether a write to a branch takes effect on all branches.")
+    is_branch_agnostic: bool = Field(
+        description="Whether the change takes effect on all branches, even if it is written to only one."
+    )
     disposition: Disposition | None = Field(
         default=None, description="Why the change is not applied, if `action` is `skip` or `kept`."
     )

@@ -51,8 +51,9 @@ from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
 BRANCH_AGNOSTIC_WARNING = (
-    "Branch-agnostic objects and fields change on the default branch at once, without a merge. Deleting this branch "
-    "does not undo that, and a revert on this branch cannot delete such objects."
+    "Branch-agnostic objects and fields are shared by all branches, so they change on the default branch at once, "
+    "without a merge. Deleting this branch does not undo these changes, and a revert on this branch cannot delete "
+    "such objects."
 )
 SUMMARY_LIMIT = 20
 
@@ -61,12 +62,12 @@ _MAX_EXAMPLES = 3
 _MAX_GROUP_EXCERPT_LINES = 6
 _MAX_REASON_LENGTH = 400
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
-    "open": ("Conflicts ({:,}): a problem, because another source owns the field", "bold yellow"),
+    "open": ("Conflicts ({:,}): not applied, because another source owns the field", "bold yellow"),
     "changed": ("Conflicts ({:,}): left alone, because the values have changed since the run", "bold yellow"),
-    "forced": ("Conflicts taken over with --force-conflicts ({:,})", "bold red"),
-    "chosen": ("Conflicts taken over by a person's choice ({:,})", "bold"),
-    "prevails": ("Conflicts taken over by precedence ({:,})", "bold"),
-    "overruled": ("Conflicts overruled by precedence or a choice ({:,}): left alone", "bold"),
+    "forced": ("Conflicts that this source wins with --force-conflicts ({:,})", "bold red"),
+    "chosen": ("Conflicts that this source wins by a person's choice ({:,})", "bold"),
+    "prevails": ("Conflicts that this source wins by precedence ({:,})", "bold"),
+    "overruled": ("Conflicts that this source loses by precedence or a person's choice ({:,}): left alone", "bold"),
 }
 
 _MAX_HOLD_TEXT_LENGTH = 1000
@@ -301,7 +302,7 @@ def print_recorded_deletes(printer: Printer, saved: SavedPlan, resources: Iterab
     deletes = [resource for resource in resources if resource.action == "remove" and not resource.cascade]
     if not deletes:
         return
-    title = f"Left alone ({len(deletes):,}): not in the source. Their deletes are recorded, not executed."
+    title = f"Left alone ({len(deletes):,}): not in the source. The plan lists these objects, but does not delete them."
     printer.add_line(Text(title, style="bold red"))
     deletes.sort(key=lambda item: (_describe_last_owner(item, saved), item.kind, _get_name_order(item)))
     for heading, members in groupby(deletes, key=lambda item: _describe_last_owner(item, saved)):
@@ -344,7 +345,9 @@ def print_executed_deletes(printer: Printer, resources: Sequence[Resource], kind
         return
     removed = _list_removed(deletes)
     lists_all = detail or len(removed) <= SUMMARY_LIMIT
-    printer.add_line(Text(f"Objects to delete ({len(removed):,}): removed from the destination.", style="bold red"))
+    printer.add_line(
+        Text(f"Objects to delete ({len(removed):,}). The plan removes them from the destination.", style="bold red")
+    )
     for resource in deletes:
         members = [item for item in resource.cascade[1:] if lists_all or item.kind == kind]
         _print_delete(printer, resource, members, indent=4, detail=detail, with_ids=lists_all)
@@ -527,7 +530,7 @@ def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext
 
 
 def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
-    who = "an approver" if needs_approver(holds) else "a decision by anyone who may commit"
+    who = "an approver" if needs_approver(holds) else "a decision by anyone who may commit plans"
     if approval is None:
         return f"This plan is held. Once committed, it waits for {who}."
     return f"This plan waits for {who}." if approval.state == "waiting" else f"This plan waited for {who}."
@@ -545,7 +548,7 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
     if approval.lifted:
         yield f"The rejection was lifted by {approval.lifted.principal}: {approval.lifted.reason}"
     if approval.state == "withdrawn":
-        yield "The rejection has ended, because the source no longer asks for these changes."
+        yield "The rejection no longer applies, because the source no longer asks for these changes."
     if successor is not None:
         yield f"Superseded by run {escape_name(successor)}."
     elif approval.remainder:

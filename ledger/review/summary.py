@@ -112,7 +112,7 @@ def _describe_operations(summary: PlanSummary) -> str:
 def _describe_format(version: int) -> str:
     if version in APPLICABLE_FORMATS:
         return str(version)
-    return f"{version} (for review only: the plan's updates record no destination id; make a fresh plan to apply)"
+    return f"{version} (for review only: the plan lacks the ids of the objects to update; make a fresh plan to apply)"
 
 
 def print_verification_failures(printer: Printer, saved: SavedPlan) -> None:
@@ -240,7 +240,7 @@ def print_released(printer: Printer, saved: SavedPlan, kind: str | None) -> None
     counts = Counter(item.kind for item in released if kind in (None, item.kind))
     title = f"Left alone ({counts.total():,}): no longer mapped by this source"
     if saved.manifest.reverts:  # It may well write to these objects, and the source still maps them.
-        title = f"No longer claimed by this source ({counts.total():,})"
+        title = f"No longer owned or supplied by this source ({counts.total():,})"
     lines = [Text(f"{count:,} {escape_name(name)}") for name, count in sorted(counts.items())]
     printer.add_section(title, "bold", lines)
 
@@ -254,15 +254,17 @@ def print_notes(
     if scope := _describe_scope(saved, resources):
         notes.append(scope)
     if not summary.coverage_recorded:
-        notes.append("Coverage not recorded: the plan does not say how many objects it leaves unchanged.")
+        notes.append("The plan does not record how many objects it leaves unchanged.")
     if saved.unlisted:
         objects = format_count(saved.unlisted.total(), "object")
-        notes.append(f"This run did not apply the differences of {objects}. The ledger stores only the count.")
+        notes.append(f"This run skipped {objects} that differed from the source. The ledger stores only the count.")
         notes.append("`apply-ledger plan --continue-on-error --detail` lists the current differences.")
     count = sum(1 for resource in resources if resource.steps)
     if count and verbose:
         subject = "object needs" if count == 1 else "objects need"
-        notes.append(f"{count:,} {subject} more than one operation, for example to break a cycle.")
+        notes.append(
+            f"{count:,} {subject} more than one operation, for example because two objects link to each other."
+        )
     if summary.in_sync:
         notes.append("Nothing to write: this plan has no creates or updates.")
         if saved.claims:
@@ -318,7 +320,7 @@ def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | No
         )
     if saved.manifest.unlisted_objects:
         objects = format_count(saved.manifest.unlisted_objects, "object")
-        return f"Left alone: {objects} only in Infrahub, which this plan counts but does not list."
+        return f"Left alone: {objects} only in Infrahub (not listed in this plan)."
     has_deletes = summary.counts["remove"] > 0 or any(item.is_skipped_delete for item in resources)
     if has_deletes or saved.manifest.reverts:
         return None
@@ -329,7 +331,7 @@ def _describe_scope(saved: SavedPlan, resources: Sequence[Resource]) -> str | No
 def _describe_filter(saved: SavedPlan, resources: Sequence[Resource], kind: str) -> str:
     if not resources:
         kinds = shorten_text(", ".join(saved.kinds)) or "none"
-        return f"No resource of kind {escape_name(kind)} in this plan. Available kinds: {kinds}."
+        return f"No object of kind {escape_name(kind)} in this plan. Available kinds: {kinds}."
     totals = format_counts(Counter(resource.action for resource in resources))
     return f"Showing only {escape_name(kind)} ({totals}). Totals for the whole plan:"
 
@@ -347,7 +349,7 @@ def print_problems(printer: Printer, problems: Sequence[Problem]) -> None:
     """Print the problems as a section of a review, if there are any."""
     if not problems:
         return
-    printer.add_line(Text(f"Problems ({len(problems):,}): not applied until something changes", style="bold yellow"))
+    printer.add_line(Text(f"Problems ({len(problems):,}): not applied until the cause is fixed", style="bold yellow"))
     for problem in problems:
         message, *details = format_problem(problem)
         printer.add_line(Text.assemble(("! ", "yellow"), message), 2)

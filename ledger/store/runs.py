@@ -111,14 +111,15 @@ class Operation(OperationAttempts, Maskable):
     node_id: str | None = Field(description="The Infrahub ID of the object that the operation wrote or tried to write.")
     payload: dict[str, Any] | None = None
     cascade: list[RemovedObject] = Field(
-        description="The objects that a delete removes, starting with the object itself. Empty if the plan "
-        "only reports the delete."
+        description="The objects that a delete removes, starting with the object itself. Empty if the plan lists the "
+        "object without deleting it."
     )
     observed: dict[str, Any] = Field(
         default={}, description="The previous values, if known. Always empty when operations are listed."
     )
     line: str = Field(
-        description="The plan line as stored, including its newline. Secrets are masked for the reader role."
+        description="The operation's line in the stored plan, including its newline. Secrets are masked for the "
+        "reader role."
     )
 
     @property

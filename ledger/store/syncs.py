@@ -56,7 +56,7 @@ class OpenProblem(Problem):
     """A problem that the last pass of a sync found."""
 
     since: AwareDatetime = Field(
-        description="When the problem was first found. Every sync pass since then has found the problem again."
+        description="When the problem was first found. The sync has found the problem every time since then."
     )
 
     def redact(self) -> OpenProblem:
@@ -134,14 +134,13 @@ class SyncStatus(BaseModel):
     binding_id: int | None = None
     is_document: bool = Field(
         default=False,
-        description="Whether the last sync pass read a document, which describes objects directly and needs "
-        "no mapping.",
+        description="Whether the sync's latest input was a document (a YAML or NDJSON file of Infrahub objects) "
+        "instead of a source with a mapping.",
     )
     state: SyncState = Field(
         default="pending",
-        description="The state of the sync. If several states apply, the first in the list of possible "
-        "values is used. `pending` means that the sync must run again to confirm that Infrahub "
-        "is up to date.",
+        description="The state of the sync. If several states apply, this field has the one that is listed first. "
+        "`pending` means that the sync must run again to confirm that Infrahub is up to date.",
     )
     schedule: str | None = Field(
         default=None, description="The cron schedule. Null if no worker runs this sync on a schedule."
@@ -162,14 +161,15 @@ class SyncStatus(BaseModel):
     last_check: datetime | None = None
     last_success: datetime | None = Field(
         default=None,
-        description="When the sync last succeeded. A sync whose plan is waiting for approval counts as "
-        "successful. A sync that leaves a failed write unresolved does not count.",
+        description="When the sync last succeeded. A sync whose plan is waiting for approval counts as successful. A "
+        "sync does not count as successful while a failed write is unresolved.",
     )
     last_duration: float | None = Field(
-        default=None, description="The duration of the last complete sync pass, in seconds."
+        default=None, description="How many seconds the sync took, the last time that it completed."
     )
     last_pass_runs: tuple[str, ...] = Field(
-        default=(), description="The IDs of the runs that the last complete sync pass committed or waited for."
+        default=(),
+        description="The IDs of the runs that the sync committed or waited for, the last time that it completed.",
     )
     last_change: datetime | None = None
     last_change_run: str | None = None
@@ -183,8 +183,8 @@ class SyncStatus(BaseModel):
     waiting_titles: dict[str, str] = Field(default={}, description="What each of `waiting_runs` would do, by run id.")
     rejected_runs: tuple[str, ...] = Field(
         default=(),
-        description="The latest rejected runs whose changes the source still asks for. A run is omitted if "
-        "its rejection was only a decision to keep objects instead of deleting them.",
+        description="The latest rejected runs whose changes the source still asks for. A run is omitted if the "
+        "reviewer only chose to keep objects that the run would have deleted.",
     )
     rejected_since: datetime | None = Field(
         default=None, description="The time of the oldest rejection in `rejected_runs`."
@@ -198,7 +198,7 @@ class SyncStatus(BaseModel):
         "number includes dependent objects, such as a switch's ports.",
     )
     kept_by_run: dict[str, int] = Field(
-        default={}, description="The count in `kept_objects`, broken down by the ID of the rejected run."
+        default={}, description="The `kept_objects` count for each run whose deletes were rejected, by run ID."
     )
     adopted_objects: int = Field(
         default=0,
@@ -210,7 +210,8 @@ class SyncStatus(BaseModel):
     )
     unmatched_rows: int = Field(
         default=0,
-        description="The number of source rows in `update_only` mapping entries that match no object in Infrahub.",
+        description="The number of source rows that match no object in Infrahub, and create none because of "
+        "`update_only`.",
     )
     unconfirmed_values: int = Field(
         default=0,
@@ -226,7 +227,8 @@ class SyncStatus(BaseModel):
         "a sync has compared the mapping with the source. Always null for the reader role.",
     )
     last_plan: SafeText | None = Field(
-        default=None, description="The plan of the last sync pass, whether or not the plan was committed."
+        default=None,
+        description="The plan from the last time that the sync ran, whether or not the plan was committed.",
     )
     failing_since: datetime | None = Field(
         default=None,
@@ -238,11 +240,13 @@ class SyncStatus(BaseModel):
     error: SafeText | None = None
     problems: tuple[OpenProblem, ...] = Field(
         default=(),
-        description="The changes that the last complete sync pass could not apply, grouped by root cause. "
+        description="The changes that the sync could not apply when it last completed, grouped by root cause. "
         "Conflicts that have since been resolved are omitted. At most 100 problems are listed.",
     )
     warnings: tuple[SafeText, ...] = Field(
-        default=(), description="Up to 20 warnings from the last sync pass, unless that pass failed."
+        default=(),
+        description="Up to 20 warnings from the last time that the sync ran. Warnings from a failed sync are not "
+        "included.",
     )
 
     @property

@@ -162,12 +162,13 @@ class BindingsQuery(ApiQuery):
     only: Literal["active", "in_use", "with_conflicts"] | None = Field(
         default=None,
         description="`in_use` omits branches that have no events, were merged or deleted, or were created for a "
-        "Proposed Change."
-        " `active` omits only merged or deleted branches with no pending work. Both filters are ignored if they "
-        "would omit every match.",
+        "Proposed Change. `active` omits only merged or deleted branches with no pending work. If either filter "
+        "would leave the list empty, that filter is ignored.",
     )
     one: bool = Field(default=False, description="Return an error unless exactly one destination matches.")
-    refresh: bool = Field(default=False, description="First ask Infrahub whether an open branch has been merged.")
+    refresh: bool = Field(
+        default=False, description="Before responding, ask Infrahub whether an open branch has been merged."
+    )
 
 
 class BindingRunsQuery(Pagination):
@@ -417,7 +418,7 @@ class ChangesQuery(ChangeParameters, Pagination):
     limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items.")
     among: BindingList = Field(
         default=[],
-        description="The IDs of additional destinations in which to look up the `kind` and `object` filters.",
+        description="The IDs of additional destinations to search for the names given in `kind` and `object`.",
     )
     order: Literal["oldest", "newest"] = Field(
         default="oldest", description="Whether the oldest or the newest changes come first."
@@ -453,7 +454,10 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
     """Search for objects by a current or former name, identity or value. The best match comes first."""
     terms = [term for term in (query.name, query.identity, query.object) if term is not None]
     if len(terms) != 1:
-        raise UsageError("A search needs one of name, identity and object.", next_action="pass one, such as name=sw1")
+        raise UsageError(
+            "A search needs exactly one of the parameters 'name', 'identity' and 'object'.",
+            next_action="pass one, such as name=sw1",
+        )
     ledger = service.ledger
     # This comes before any search, so that an unknown binding gives 404 in each.
     rows = await ledger.bindings.list_all() if query.binding is None else [await service.get_binding_row(query.binding)]

@@ -105,22 +105,25 @@ async def _open_sign_in(
         return
     if settings.oidc_client_secret is None:
         raise ConfigurationError(
-            "Signing in needs the client's secret, but APPLY_LEDGER_OIDC_CLIENT_SECRET is not set.",
+            "Single sign-on needs the OIDC client secret, but APPLY_LEDGER_OIDC_CLIENT_SECRET is not set.",
             next_action="set APPLY_LEDGER_OIDC_CLIENT_SECRET or APPLY_LEDGER_OIDC_CLIENT_SECRET_FILE for `serve`",
         )
     advice = "run `create role NAME login in role ledger_sign_in`, and set APPLY_LEDGER_SIGN_IN_DSN for `serve` only"
     if settings.sign_in_dsn is None and settings.dsn is not None:
-        raise ConfigurationError("Signing in needs a database login of its own.", next_action=advice)
+        raise ConfigurationError("Single sign-on needs a database login of its own.", next_action=advice)
     if await writer.tokens.can_sign_in():
         raise ConfigurationError(
-            "The login of APPLY_LEDGER_DSN has the role ledger_sign_in, so whoever commits could also approve.",
+            "The database login in APPLY_LEDGER_DSN has the role ledger_sign_in, so anybody who commits plans with "
+            "that login could also approve them.",
             next_action="set APPLY_LEDGER_DSN to a login that is not a superuser and has only the role ledger_writer",
         )
     # The embedded database has no separation of duties.
     dsn = settings.sign_in_dsn.get_secret_value() if settings.sign_in_dsn else dsns.admin
     async with await open_ledger(dsn, connections=1) as ledger:
         if not await ledger.tokens.can_sign_in():
-            raise ConfigurationError("The login for signing in lacks the role ledger_sign_in.", next_action=advice)
+            raise ConfigurationError(
+                "The database login for single sign-on lacks the role ledger_sign_in.", next_action=advice
+            )
         yield SignIn(OidcClient(settings.oidc, settings.oidc_client_secret, settings.dashboard_url), ledger.tokens)
 
 

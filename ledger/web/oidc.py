@@ -134,7 +134,7 @@ class OidcClient:
             raise _build_provider_error(f"cannot be reached ({type(error).__name__})") from None
         if method == "POST" and response.status_code in (400, 401):
             raise ForbiddenError(
-                "The identity provider refused the code of this sign-in, or the client's secret.",
+                "The identity provider refused either the authorization code or the OIDC client secret.",
                 next_action=_CHECK_SETTINGS,
             )
         if not response.is_success:
@@ -171,7 +171,8 @@ def read_person(settings: OidcSettings, claims: Mapping[str, Any]) -> Person:
         raise ForbiddenError("The ID token has no valid subject.", next_action=_CHECK_SETTINGS)
     if not isinstance(name, str) or not is_valid_name(name):
         raise ForbiddenError(
-            f"The claim '{settings.name_claim}' of the ID token is not a name of 1 to 128 bytes of printable text.",
+            f"The claim '{settings.name_claim}' of the ID token is not a valid name (1 to 128 bytes of printable "
+            "text).",
             next_action="ask the operator to check oidc.name_claim",
         )
 

@@ -43,8 +43,9 @@ ObjectKey = Annotated[
     str,
     Path(
         pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,127}$",
-        description="A node ID, or the SHA-256 digest of the canonical JSON of [kind, identity]. A digest selects the"
-        " node that last had this identity.",
+        description="The object's ID in Infrahub, or the SHA-256 digest of `[kind, identity]` as canonical JSON. "
+        "`identity` contains the object's identifying fields. A digest selects the object that most recently had "
+        "that identity.",
     ),
 ]
 
@@ -121,8 +122,8 @@ class ChangeParameters(AttemptParameters):
     object: str | None = Field(
         default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description="Select an object by its node ID, or by a current or former name or value. The results include "
-        "the object's components, such as a device's ports.",
+        description="Select an object by its node ID, or by a current or former name or field value. The results "
+        "include the object's components, such as a device's ports.",
     )
     object_kind: KindName | None = Field(default=None, description="The kind of `object`. Defaults to `kind`.")
 
@@ -260,7 +261,9 @@ class DecisionRequest(_Request):
 class ApprovalRequest(DecisionRequest):
     """Approve a reviewed plan, or lift its rejection."""
 
-    lift: bool = Field(default=False, description="Lift the rejection of a rejected plan, instead of returning 409.")
+    lift: bool = Field(
+        default=False, description="If the plan was rejected, cancel the rejection instead of returning 409."
+    )
 
 
 class RejectionRequest(DecisionRequest):
@@ -288,4 +291,7 @@ class FreezeRequest(_Request):
 class UnfreezeRequest(FreezeRequest):
     """End the freeze of a destination."""
 
-    only_mine: bool = Field(default=False, description="Return 409 if somebody else has set or repeated the freeze.")
+    only_mine: bool = Field(
+        default=False,
+        description="Return 409 if somebody else has frozen the destination, even if you have frozen it too.",
+    )

@@ -73,7 +73,7 @@ class ProblemDetails(BaseModel):
     title: str = Field(description="The HTTP status phrase.")
     status: int = Field(ge=400, le=599)
     code: str = Field(description="The error code, as listed in the error reference.", examples=["NotFoundError"])
-    message: str = Field(examples=["Binding 9 does not exist."])
+    message: str = Field(examples=["Destination 9 does not exist."])
     next_action: str
     findings: list[Finding] = Field(description="If the request was refused, the checks that failed (at most 100).")
     candidates: list[Node] = Field(

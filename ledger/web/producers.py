@@ -161,7 +161,7 @@ async def _find_destination(
     """Return the server's own settings of a destination, so that no request can choose where a token goes (G12)."""
     if call.context.settings.find_destination(binding) is None:
         raise ConfigurationError(
-            f"The ledger's server does not declare the destination {binding.normalised()}.",
+            f"The settings of the apply-ledger server do not declare the destination {binding.normalised()}.",
             next_action="correct INFRAHUB_ADDRESS, or ask the administrator to add this address to the server's "
             "settings as a url or an alias",
         )

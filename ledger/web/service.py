@@ -72,7 +72,8 @@ class WebService:
         row = await self.ledger.bindings.get_by_id(binding_id)
         if row is None:
             raise NotFoundError(
-                f"Binding {binding_id} does not exist.", next_action="list the bindings with GET /api/v1/bindings"
+                f"Destination {binding_id} does not exist.",
+                next_action="list the destinations with GET /api/v1/bindings",
             )
         return row
 
@@ -100,7 +101,8 @@ class WebService:
         except ConfigurationError as error:  # Its advice would send callers to their own settings.
             raise ConfigurationError(
                 f"The ledger's server cannot read {row.binding}. {error.message}",
-                next_action="ask the ledger's administrator to give the server this destination and a token for it",
+                next_action="ask the ledger's administrator to configure this destination and its Infrahub token on "
+                "the server",
             ) from None
         return destination
 
@@ -111,7 +113,7 @@ class WebService:
         run = await self.ledger.runs.get(binding_id, run_id, with_operation_ids=with_operation_ids)
         if run is None:
             raise NotFoundError(
-                f"Run '{run_id}' on binding {binding_id} does not exist.",
+                f"Run '{run_id}' on destination {binding_id} does not exist.",
                 next_action="list the runs with GET /api/v1/runs",
             )
         return run if messages else run.redact()
@@ -132,7 +134,7 @@ class WebService:
         events = await self.ledger.events.list_page(binding_id, after=position - 1, until=position, limit=1)
         if not events:
             raise NotFoundError(
-                f"Event {position} of binding {binding_id} does not exist.",
+                f"Event {position} of destination {binding_id} does not exist.",
                 next_action=f"check the position; the log ends at {row.head_position}",
             )
         return events[0]
@@ -148,7 +150,7 @@ class WebService:
         if self.commands is None:
             raise ForbiddenError(
                 "This server is read-only and does not accept commands.",
-                next_action="use a database login, or a server that was started without --read-only",
+                next_action="connect directly to the database, or use a server that was started without --read-only",
             )
         return self.commands
 

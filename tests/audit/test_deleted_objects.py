@@ -134,7 +134,7 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
     for text in (render(), render(detail=True), render(kind="LabPort")):
         assert f"- LabPort 'manual'  id {scene.ids['manual']}  by cascade" in text
         assert all(part in text for part in ("removing 3 objects", "- cascade", "key: not restorable"))
-        assert not any(part in text for part in ("not executed", "never executed", "Nothing to write", "hunter2"))
+        assert not any(part in text for part in ("not delete them", "never executed", "Nothing to write", "hunter2"))
     assert 'note: was "by hand"' in render(detail=True)
     document = build_review_document(saved)
     (resource,) = document["resources"]

@@ -111,7 +111,7 @@ def test_transfer_and_release_change_who_may_write(cli: CommandLine) -> None:
 
     cli.expect(0, "commit", *reviewed(late))
     assert "is queued or in progress" in cli.expect(8, "ownership", "release", "new", *options)
-    assert "Source 'new' claims" in cli.expect(6, "apply", *reviewed(late))
+    assert "Source 'new' supplies" in cli.expect(6, "apply", *reviewed(late))
     assert "did you mean new?" in cli.expect(64, "ownership", "release", "neww", *options)
     assert "Released the claims of new" in cli.expect(0, "ownership", "release", "new", *options)
     sync_as(cli, "other", "b")

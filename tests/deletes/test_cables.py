@@ -408,7 +408,7 @@ def test_writer_refuses_the_delete_if_another_source_has_claimed_the_link_since(
     site.sync_document(*site.list_operations(WITHOUT_A), prune=False, code=7)
     site.claim_link()
     output = site.cli.expect(6, "approve", site.find_run("waiting"), "--reason", "Unplugged.")
-    assert "source 'other' claims it or a link to it" in " ".join(output.split())
+    assert "source 'other' supplies that object or a link to it" in " ".join(output.split())
     assert site.read_cables() == CABLES
 
 

@@ -63,7 +63,7 @@ async def test_choice_among_three_sources_overrules_each_until_it_says_something
     assert (await lab.plan("c", host(note="c"))).conflicts == {"overruled": 1}
 
     text = render_text((await lab.sync("b", host(note="b"))).run_dir)
-    assert "taken over by a person's choice (1)" in text
+    assert "this source wins by a person's choice (1)" in text
     assert "--force-conflicts" not in text
     assert (lab.find("h").read("note"), (await lab.get_state("h")).owners["note"]) == ("b", "b")
 

@@ -78,7 +78,7 @@ async def test_conflict_can_refuse_plan_or_be_forced_without_showing_secrets(lab
     assert (await lab.get_state("h")).owners == {"name": "a", "community": "b"}
     assert lab.find("h").read("community") == "hunter2"
     text = render_text(run.run_dir, detail=True)
-    assert "taken over with --force-conflicts (1)" in text
+    assert "this source wins with --force-conflicts (1)" in text
     assert "hunter" not in f"{refusal.value}{text}{review(run)}"
 
 

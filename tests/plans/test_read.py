@@ -148,7 +148,7 @@ INVALID_RECORDS = {
     "empty identity": record(relationships=[SITE | {"peers": [{}]}]),
     "one kind per peer": record(relationships=[TAGS | {"peer_kinds": ["Tag"]}]),
     "peer_kinds: Input should be": record(relationships=[TAGS | {"peer_kinds": 5}]),
-    "only a delete has a cascade": record(cascade=[]),
+    "only a delete may have a cascade": record(cascade=[]),
 }
 
 

@@ -214,7 +214,7 @@ async def test_claim_of_another_source_closes_the_proposal_that_deletes_its_obje
     await propose(site, "ab", a=NEW)
     await propose_as_other(site, rows)
     assert list_states(site)[0] == "closed"
-    assert "source other claims 1 object" in list_changes(site)[0].description
+    assert "source other supplies 1 object" in list_changes(site)[0].description
 
     await propose(site, "ab", a=NEW)
     merge(site)

@@ -301,7 +301,7 @@ async def test_branch_and_proposal_outlast_a_wrong_server(site: Installation, st
     store.deployment_id = "another"
     assert (await sync(site, "ab", "new", deliver="proposed_change")).exit_code is ExitCode.APPROVAL_MISSING
     store.create_branch("work")
-    assert "accept this server" in site.cli.expect(ExitCode.REFUSED, *SYNC, INFRAHUB_DEFAULT_BRANCH="work")
+    assert "is the right one" in site.cli.expect(ExitCode.REFUSED, *SYNC, INFRAHUB_DEFAULT_BRANCH="work")
 
     store.restore(known)
     store.deployment_id = known_id

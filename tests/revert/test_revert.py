@@ -479,5 +479,5 @@ async def test_review_does_not_call_a_restored_object_left_alone(lab: RevertLab)
 
     text = render_text((await lab.plan_revert(run)).run_dir)
 
-    assert "No longer claimed by this source (1)\n  1 LabHost" in text
+    assert "No longer owned or supplied by this source (1)\n  1 LabHost" in text
     assert "Left alone" not in text

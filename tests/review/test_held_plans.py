@@ -27,7 +27,7 @@ def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None
     saved = read_saved_plan(tmp_path)
 
     assert (
-        "waits for a decision by anyone who may commit. "
+        "waits for a decision by anyone who may commit plans. "
         "Held (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
         "Held only because they depend on one of the changes above: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())

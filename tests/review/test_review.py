@@ -103,7 +103,7 @@ def test_references_are_shown_by_kind_and_identity(run_dir: Path) -> None:
 @pytest.mark.parametrize("detail", DEPTHS)
 def test_deletes_are_listed_as_not_executed(run_dir: Path, detail: bool) -> None:
     text = render_text(run_dir, detail=detail)
-    assert "Left alone (2): not in the source. Their deletes are recorded, not executed" in text
+    assert "Left alone (2): not in the source. The plan lists these objects, but does not delete them" in text
     block = text[text.index("Left alone (2)") :]
     assert "- BuiltinTag 'old'" in block
     assert "ownership unknown" in block
@@ -148,7 +148,7 @@ def test_uncomputed_deletes_are_noted(tmp_path: Path, detail: bool) -> None:
 def test_missing_coverage_is_noted(tmp_path: Path, detail: bool) -> None:
     plain = save_plan(tmp_path / "a", [update("BuiltinTag", {"name": "a"}, {"description": "x"})])
     text = render_text(plain, detail=detail)
-    assert "Coverage not recorded" in text
+    assert "does not record how many objects" in text
     assert text.splitlines()[-1] == "0 create · 1 update · 0 remove · 0 skip · 0 none"
     assert ('description: (observed value not recorded) → "x"' in text) is detail
     assert build_review_document(read_saved_plan(plain))["resources"][0]["changes"] == [
@@ -204,7 +204,7 @@ def test_kind_filter(run_dir: Path) -> None:
     assert "~ sw1" in text
     assert "+ prod" not in text
     assert "Showing only DcimDevice (0 create · 1 update · 0 remove · 1 skip · 0 none)" in text
-    assert "No resource of kind Nope" in render_text(run_dir, kind="Nope")
+    assert "No object of kind Nope" in render_text(run_dir, kind="Nope")
     assert {
         item["kind"] for item in build_review_document(read_saved_plan(run_dir), kind="DcimDevice")["resources"]
     } == {"DcimDevice"}
@@ -229,7 +229,7 @@ class TestProblems:
         text = render_text(run_dir)
         assert "This plan will be refused" in text
         assert "+ prod" in text
-        assert "Coverage not recorded" in text
+        assert "does not record how many objects" in text
         path.unlink()
         assert "no such file" in " ".join(render_text(run_dir).split())
 
@@ -266,7 +266,7 @@ class TestFormats:
         saved = read_saved_plan(run_dir)
         assert saved.problems == ()
         text = render_text(run_dir, detail=True)
-        assert "Coverage not recorded" in text
+        assert "does not record how many objects" in text
         assert text.splitlines()[-1] == saved.summary.line
         assert saved.summary.counts["create"] == (1 if name == "golden-one-create" else 4)
 

@@ -100,7 +100,7 @@ async def test_callback_works_only_in_the_browser_that_began_it(server: Served) 
         assert (await ada.get(str(stolen.copy_set_param("state", "é")))).status_code == 403
         own = await authorize(eve, "eve")
         injected = await eve.get(str(own.copy_set_param("code", stolen.params["code"])))
-        assert "refused the code" in injected.text
+        assert "refused either the authorization code" in injected.text
         assert (await eve.get("/runs")).status_code == 303
 
 

@@ -68,7 +68,7 @@ async def test_recorded_deletes_are_skipped_and_never_sent(harness: Harness) -> 
     outcomes = [outcome for _, outcome, _ in await harness.outcomes(RUN)]
     assert outcomes == ["applied", "skipped", "skipped", "applied", "skipped"]
     assert (await harness.last("run.applied"))["skipped"] == 3
-    assert [entry["count"] for entry in logs if "deletes" in entry["event"]] == [3]
+    assert [entry["count"] for entry in logs if "not deleted" in entry["event"]] == [3]
 
 
 async def test_more_skipped_deletes_than_one_append_holds(harness: Harness) -> None:

@@ -223,7 +223,7 @@ async def test_plan_without_coverage_waits_with_a_warning(lab: Lab) -> None:
     change = update("LabHost", {"name": "a"}, {"name": "a", "note": "2"}, destination_id=lab.find("a").id)
     outcome = await lab.pipeline.apply(save(lab.pipeline.root, "bare", [change], source="netbox", binding=None))
     assert outcome.exit_code is WAITING
-    assert "freshness cannot be checked" in lab.pipeline.body("approval.requested")["warnings"][-1]
+    assert "changes since planning cannot be detected" in lab.pipeline.body("approval.requested")["warnings"][-1]
     assert await approve(lab, "bare") is ExitCode.DONE
 
 

@@ -251,4 +251,4 @@ async def test_plan_that_sends_unchanged_fields_has_them_checked(lab: Pipeline) 
     run = save(lab.root, "full", planned, binding=lab.binding, coverage=cover(planned, {node_id: {"mtu": (1, 2)}}))
     assert get_stale(await lab.apply(run)) == [('"same" (observed) or "same" (desired)', '"by hand" (current)')]
     outcome = await lab.apply(lab.hand_made(*planned), policy=Policy(freshness="objects"))
-    assert [finding.found for finding in outcome.findings] == ["the plan has no observed values"]
+    assert [finding.found for finding in outcome.findings] == ["the plan does not record Infrahub's old values"]

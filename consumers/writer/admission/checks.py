@@ -87,11 +87,11 @@ def require_valid_location(commit: PlanCommit) -> None:
 
 def _build_location_error(found: str) -> RefusalError:
     return RefusalError(
-        "The commit does not point to a run directory below the artifact root.",
-        checked="the artifact's location in the commit",
-        expected="a run directory relative to the writer's artifact root, as <sync name>/<run id>",
+        "The commit does not point to a run directory inside the writer's cache_dir.",
+        checked="the plan's location in the commit",
+        expected="a run directory relative to the writer's cache_dir, as <sync name>/<run id>",
         found=found,
-        next_action="commit the run again from the writer's artifact root",
+        next_action="commit the run again from the writer's cache_dir",
     )
 
 

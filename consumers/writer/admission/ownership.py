@@ -412,25 +412,27 @@ def _report_field(violation: _Violation, names: Mapping[str, NodeKey], secrets: 
     theirs, ours = format_value(violation.theirs), format_value(violation.ours)
     if violation.is_link and theirs == ours:  # Two peers can have the same name.
         theirs, ours = f"{theirs} (node {violation.theirs})", f"{ours} (node {violation.ours})"
-    review = f", and was reviewed against {format_value(reviewed.value)} of source {reviewed.owner}" if reviewed else ""
+    review = (
+        f". When the plan was made, source {reviewed.owner} supplied {format_value(reviewed.value)}" if reviewed else ""
+    )
     return OwnershipConflictError(
-        f"Source '{rival}' claims {theirs} for {subject}, but the plan has {ours}{review}.",
+        f"Source '{rival}' supplies {theirs} for {subject}, but the plan has {ours}{review}.",
         checked=subject,
         expected=f"{theirs}, as source {rival} claims",
         found=ours,
-        next_action=f"create a new plan; if that is refused too, sync {rival}, set a precedence "
-        f"or release the claims of {rival}",
+        next_action=f"create a new plan; if the new plan is refused too, sync {rival}, set a precedence between the "
+        f"sources, or release the ownership that {rival} holds",
     ).findings[0]
 
 
 def _report_delete(name: str, rival: str) -> Finding:
     return OwnershipConflictError(
-        f"The plan deletes {name}, but source '{rival}' claims it or a link to it.",
+        f"The plan deletes {name}, but source '{rival}' supplies that object or a link to it.",
         checked=f"the delete of {name}",
         expected="no claim of another source",
         found=f"a claim of source {rival}",
-        next_action=f"create a new plan; to delete the object, first remove it from {rival} "
-        "or release that source's claims",
+        next_action=f"create a new plan; to delete the object, first remove it from {rival} or release that source's "
+        "ownership",
     ).findings[0]
 
 

@@ -108,7 +108,9 @@ async def _check_since_start(
 
 def _build_revision_error(source: str, planned: SourceRevision, current: SourceRevision) -> StalePlanError:
     if current.transfers != planned.transfers:
-        message = f"Claims of source '{source}' were released or transferred after this plan was created."
+        message = (
+            f"Source '{source}' released, transferred or received ownership of some data after this plan was created."
+        )
     else:
         has_merged = current.last_merge != planned.last_merge or current.merges != planned.merges
         verb = "merged" if has_merged else "applied"
@@ -141,7 +143,7 @@ async def _check_by_time(
     return _stale_error(
         f"Another plan of source '{source}' was applied after this one was created.",
         source,
-        expected="no later plan of this source applied (created_at decides)",
+        expected="no applied plan of this source with a later created_at",
         found=f"run {last['run_id']} from {last['created_at']}; this plan is from {manifest.created_at}",
     )
 

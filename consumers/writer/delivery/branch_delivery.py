@@ -86,19 +86,20 @@ async def _require_unclaimed_deletes(admission: Admission, artifact: PlanArtifac
     for node_id, proposal in claimed.items():
         if node_id in removed:
             raise ProposalOpenError(
-                f"The plan deletes an object that source '{proposal.source}' claims in {proposal.url}",
+                f"The plan deletes an object that source '{proposal.source}' supplies in an open Proposed Change: "
+                f"{proposal.url}",
                 checked=f"the delete of node {node_id}",
                 expected="no claim in an open proposal",
                 found=f"a claim in the proposal of run {proposal.run_id}",
-                next_action="merge or close that proposal, then sync again",
+                next_action="merge or close that Proposed Change, then sync again",
             )
 
 
 def _build_refusal(commit: PlanCommit, cause: str, next_action: str = "create a new plan") -> RefusalError:
     return RefusalError(
-        f"Run {commit.run_id} cannot be proposed, because {cause}.",
+        f"Run {commit.run_id} cannot open a Proposed Change, because {cause}.",
         checked=f"the delivery of run {commit.run_id}",
-        expected="a whole plan, on a branch of its own from the default branch",
+        expected="a whole plan, applied to a new branch that is based on the default branch",
         found=cause,
         next_action=next_action,
         remedy=Remedy.REPLAN,
@@ -135,7 +136,11 @@ class BranchDelivery:
         await self._create_branch()
         run = await self._apply_on_branch(execute)
         if run.state is RunState.REFUSED:
-            raise ErrorGroup("The plan was refused on its branch.", findings=run.findings, next_action="plan again")
+            raise ErrorGroup(
+                "The plan was refused on the branch that was created for its Proposed Change.",
+                findings=run.findings,
+                next_action="plan again",
+            )
         if run.state is RunState.APPLIED:
             change = await self._open_proposal()
             self._log.add_event(RunProposed(proposal_id=change.id))
@@ -195,7 +200,9 @@ class BranchDelivery:
             await self._ledger.inbox.submit_commit(branch.binding_id, copy)
             return
         if committed != copy:
-            raise _build_refusal(commit, f"somebody else has committed a run of that id to branch '{self._branch}'")
+            raise _build_refusal(
+                commit, f"somebody else has committed a run with the same id to branch '{self._branch}'"
+            )
 
         run = (await branch.read_history(run_id)).run
         is_queued = await _find_command(branch, run_id) is not None
@@ -247,7 +254,8 @@ class BranchDelivery:
             raise ApplyLedgerError(
                 error.message,
                 next_action=f"the writes are on branch '{self._branch}'; correct the cause in Infrahub, such as a "
-                f"missing permission, then open the proposal with `apply-ledger resume {commit.run_id} --reason TEXT`",
+                f"missing permission, then open the Proposed Change with `apply-ledger resume {commit.run_id} "
+                "--reason TEXT`",
             ) from error
 
     def _require_own(self, branch: Branch | None) -> None:

@@ -124,7 +124,8 @@ async def _require_no_open_life(session: WriterSession, branch: Branch) -> None:
             checked="the server of the branch",
             expected="the server on which the branch was first used",
             found="another server",
-            next_action=f"correct the address or, to accept this server, first sync to '{branch.base}' or a new branch",
+            next_action=f"correct the address; if the new server is the right one, first sync to '{branch.base}' or a "
+            "new branch",
             remedy=Remedy.REPLAN,
         )
 
@@ -208,7 +209,8 @@ async def record_endings(
             continue  # That ending is closed in the ledger, so the next search finds another or none.
         if read_clock() > deadline:
             raise UnavailableError(
-                f"The merge, deletion or closed proposal of branch '{ending.branch}' is not recorded yet.",
+                f"The ledger has not yet recorded that branch '{ending.branch}' was merged or deleted, or that its "
+                "Proposed Change was closed.",
                 next_action="try again when Infrahub has finished merging and `apply-ledger runs` shows no open run",
             )
         if on_wait is not None and is_first_wait:

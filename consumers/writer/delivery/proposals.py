@@ -48,7 +48,7 @@ async def withdraw_own_proposal(session: WriterSession, manifest: PlanManifest, 
         return  # A pass never withdraws a revert.
 
     changes = format_count(len(manifest.withdraws[proposal.run_id]), "change")
-    reason = f"Run {manifest.run_id} of source {source} drops or replaces {changes} of this proposal."
+    reason = f"Run {manifest.run_id} of source {source} drops or replaces {changes} in this Proposed Change."
     await _withdraw(session, proposal, ProposalWithdrawn(withdrawn_by=manifest.run_id, reason=reason))
 
 
@@ -63,7 +63,7 @@ async def withdraw_rival_proposals(session: WriterSession, artifact: PlanArtifac
         contested = collect_claimed_nodes(artifact).intersection(collect_removed(rival.operations))
         if contested:
             run_id, objects = artifact.manifest.run_id, format_count(len(contested), "object")
-            reason = f"Run {run_id} of source {source} claims {objects} that this proposal would delete."
+            reason = f"Run {run_id} of source {source} supplies {objects} that this Proposed Change would delete."
             await _withdraw(session, proposal, ProposalWithdrawn(withdrawn_by=run_id, reason=reason))
 
 
@@ -83,7 +83,7 @@ async def _withdraw(session: WriterSession, proposal: Proposal, withdrawal: Prop
         raise DestinationUnavailableError(f"{proposal.url} is being merged.", next_action="try again afterwards")
     if after.state == "merged":
         raise StalePlanError(
-            f"The proposal of source '{proposal.source}' was merged after this plan was created.",
+            f"The Proposed Change of source '{proposal.source}' was merged after this plan was created.",
             checked=f"the proposal of run {proposal.run_id}",
             expected="open",
             found="merged",

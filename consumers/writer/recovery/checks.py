@@ -83,7 +83,7 @@ def _judge_from_log(write: UncheckedWrite) -> WriteObserved | None:
     if not write.sent:
         return WriteObserved(outcome_position=write.position, effect="not_seen", reason="the request was never sent")
     if write.is_overtaken:  # The claims of its plan must not replace newer ones either.
-        return _build_unclear(write, "a later run or transfer came before the check")
+        return _build_unclear(write, "another run started, or ownership changed, before the write could be checked")
     return None
 
 

@@ -76,7 +76,7 @@ class WriteComparison:
             return self._report("seen", "the object is gone", node_id=self._operation.target)
         if len(survivors) == len(cascade):
             return self._report("not_seen", "the object still exists")
-        return self._report("unclear", "only a part of the cascade is gone")
+        return self._report("unclear", "only some of the objects to delete are gone")
 
     # Creates
 
@@ -135,10 +135,12 @@ class WriteComparison:
             has_no_planned_value = missing >= planned.keys() - operation.identity.keys()
             if self._write.rejected and has_no_planned_value:
                 return self._report("not_seen", "the object has none of the planned values")
-            return self._report("unclear", "planned values are missing, and the plan does not have the earlier ones")
+            return self._report(
+                "unclear", "the object lacks some planned values, and the plan does not record the old values"
+            )
         if await self._has_earlier_values(node, planned):
             return self._report("not_seen", "the object has its earlier values")
-        return self._report("unclear", "the object has neither all planned nor all earlier values")
+        return self._report("unclear", "the object does not fully match either the planned values or the old values")
 
     def _get_sent_values(self) -> dict[str, Any]:
         operation = self._operation

@@ -214,7 +214,7 @@ def _validate(kind: type[RequestT], **fields: Any) -> RequestT:
 def _get_error_title(error: ApplyLedgerError) -> str:
     """Return the heading of a form error. A server error may occur after the command was stored."""
     if isinstance(error, IdempotencyConflictError):
-        return "This form was already submitted with different values, and that command remains valid"
+        return "This form was already submitted with different values, and the first submission still applies"
     if get_http_status(error) >= 500:
         return "The command may have been stored: it is safe to submit this form again"
     return "The command was not submitted"

@@ -198,7 +198,7 @@ def _describe_concern(sync: SyncStatus, concern: Concern) -> str:
         case "problems":
             return _describe_problems(sync)
         case "rejected":
-            return "the source asks for rejected changes"
+            return "the source still asks for changes that were rejected"
         case "paused":
             return "paused"
 

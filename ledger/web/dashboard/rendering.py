@@ -228,7 +228,7 @@ STATES: Mapping[str, State] = {
     "applied": State("good", "applied", "Applied successfully"),
     "proposed": State("warn", "proposed", "Applied to a branch of its own, for a person to merge"),
     "merged": State("good", "merged", "A person has merged the run's Proposed Change"),
-    "withdrawn": State("quiet", label_status("withdrawn"), "A later pass closed the run's Proposed Change"),
+    "withdrawn": State("quiet", label_status("withdrawn"), "A later pass of the sync closed the run's Proposed Change"),
     "deferred": State(
         "warn", label_status("deferred"), "Approved, but waiting until an earlier Proposed Change is merged or closed"
     ),
@@ -242,18 +242,19 @@ STATES: Mapping[str, State] = {
     "superseded": State(
         "quiet",
         "superseded",
-        "A later pass cancelled or replaced this run's changes, or the same changes were already waiting for approval",
+        "A later pass of the sync cancelled or replaced this run's changes, or the same changes were already waiting "
+        "for approval",
     ),
     # Syncs
     "in_sync": State("good", "in sync", "Infrahub matches the source, except where the settings allow a difference"),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
-    "problems": State("warn", "problems", "The last pass found differences that it cannot apply"),
-    "problem": State("warn", "problem", "A difference that cannot be applied until something changes"),
-    "failing": State("bad", "failing", "The last pass or run did not succeed"),
+    "problems": State("warn", "problems", "The last pass of the sync found differences that it cannot apply"),
+    "problem": State("warn", "problem", "A difference that cannot be applied until its cause is fixed"),
+    "failing": State("bad", "failing", "The sync failed when it last tried to make or apply a plan"),
     "pending": State(
         "quiet", "needs a pass", "The sync must run again to update Infrahub, or to confirm that Infrahub is up to date"
     ),
-    "warning": State("warn", "warning", "The last pass succeeded in planning, but had warnings"),
+    "warning": State("warn", "warning", "The sync made its last plan successfully, but with warnings"),
     # Changes
     "create": State("good", "create", "A new object"),
     "update": State("busy", "update", "An object with changed fields"),
@@ -269,7 +270,9 @@ STATES: Mapping[str, State] = {
     "kept": State("quiet", "not in the source", "Not in the source. The object stays at the destination."),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. The object stays at the destination."),
-    "unknown": State("warn", "in doubt", "The write was not confirmed, and no check has shown its effect"),
+    "unknown": State(
+        "warn", "in doubt", "The write was not confirmed, and it is not known whether Infrahub applied it"
+    ),
     "seen": State("good", "effect seen", "The write was not confirmed, but a check found the planned result"),
     "not_seen": State("bad", "no effect seen", "The write was not confirmed, and a check found no trace of it"),
     "unclear": State(
@@ -282,7 +285,7 @@ STATES: Mapping[str, State] = {
     "frozen": State("warn", "frozen", "Nothing is written until somebody unfreezes the destination"),
     "no_writer": State("warn", "no writer", "Commands are queued, but no writer is active"),
     # Verification
-    "intact": State("good", "intact", "The log is consistent with itself"),
+    "intact": State("good", "intact", "The log is internally consistent"),
     "tampered": State("bad", "verification failed", "Events or plans were changed, removed or added"),
 }
 

@@ -130,7 +130,7 @@ class DeleteCheck:
 
         changes = self._list_cascade_changes(operation, graph, cascade)
         for change in changes:
-            message = f"The delete of {label} would not do what was reviewed."
+            message = f"Deleting {label} would not have the effect that was reviewed."
             yield report_stale(message, checked=f"the delete of {label}", expected="the reviewed cascade", found=change)
         for reviewed in operation.cascade or ():  # Scopes and approval rules go by the kinds that the plan states.
             current = graph.objects.get(reviewed.id)

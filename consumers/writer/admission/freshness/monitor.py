@@ -76,13 +76,13 @@ class FreshnessMonitor:
         if self._mode == "none":
             return findings
         if lacks_observed_values(artifact):
-            reason = "the plan has no observed values"
+            reason = "the plan does not record Infrahub's old values"
             raise RefusalError(
-                f"The freshness of run {self._history.run_id} cannot be checked, because {reason}.",
+                f"The writer cannot check whether run {self._history.run_id} is out of date, because {reason}.",
                 checked=f"--freshness {self._mode}",
-                expected="a plan and a destination that support it",
+                expected="a plan and a destination that support this check",
                 found=reason,
-                next_action="apply it with --freshness none",
+                next_action="apply the plan with --freshness none",
             )
         self._writes = await asyncio.to_thread(WriteCheck, artifact, schema, reader, self._history)
         self._start_batch(self._history.done, self._batch_size)

@@ -69,7 +69,10 @@ class StatementCheck:
             except DestinationUnavailableError:
                 raise
             except DestinationReadError as error:  # A name can contain a peer that the token may not view.
-                _log.warning("old values are recorded as unchecked", error=str(error))
+                _log.warning(
+                    "could not compare the plan's old values with Infrahub, so they are recorded as unchecked",
+                    error=str(error),
+                )
                 for statement in chunk:
                     self._unchecked_fields[statement.node.id].update(statement.values)
 
