@@ -234,7 +234,7 @@ extensions:
             - {name: planned}
       relationships:
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__tenant}
-        # The kind's own circuit_type cannot hold all of the source's circuit_type.
+        # The existing field circuit_type cannot hold every value of the source's circuit_type.
         - {name: nautobot_circuit_type, peer: CircuitsCircuitType, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuit__nautobot_circuit_type}
         - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuit__tags}
     - kind: DcimCircuitEndpoint
@@ -245,7 +245,7 @@ extensions:
       relationships:
         - {name: provider_network, peer: CircuitsProviderNetwork, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuitendpoint__provider_network}
         - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuitendpoint__tags}
-        # Becomes optional, because the source can leave it empty. Load this file whenever you load yours.
+        # Made optional, as the source can leave it empty. Always load this file with your schema.
         - {name: location, peer: LocationHosting, kind: Attribute, cardinality: one, identifier: circuit_endpoint__location, direction: bidirectional, max_count: 1, optional: true, min_count: 0}
     - kind: DcimDevice
       attributes:
@@ -282,11 +282,11 @@ extensions:
             - {name: pdu}
             - {name: router}
       relationships:
-        # The kind's own location cannot hold all of the source's location.
+        # The existing field location cannot hold every value of the source's location.
         - {name: nautobot_location, peer: LocationGeneric, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__nautobot_location}
         - {name: tenant, peer: OrganizationTenant, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__tenant}
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
-        # The kind's own role cannot hold all of the source's role.
+        # The existing field role cannot hold every value of the source's role.
         - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__device_role}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
     - kind: DcimDeviceType
@@ -414,9 +414,9 @@ extensions:
     - kind: VirtualizationVirtualMachine
       attributes:
         - {name: status, kind: Text, optional: true}
-        # The kind's own memory cannot hold all of the source's memory.
+        # The existing field memory cannot hold every value of the source's memory.
         - {name: nautobot_memory, kind: Number, optional: true, label: Nautobot memory (MB)}
-        # The kind's own disk cannot hold all of the source's disk.
+        # The existing field disk cannot hold every value of the source's disk.
         - {name: nautobot_disk, kind: Number, optional: true, label: Nautobot disk (GB)}
         - {name: comments, kind: TextArea, optional: true}
       relationships:

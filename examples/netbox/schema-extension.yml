@@ -116,7 +116,7 @@ extensions:
   nodes:
     - kind: ClusterGeneric
       relationships:
-        # Becomes optional, because the source can leave it empty. Load this file whenever you load yours.
+        # Made optional, as the source can leave it empty. Always load this file with your schema.
         - {name: locations, peer: LocationGeneric, kind: Attribute, cardinality: many, identifier: clustergeneric__locationgeneric, direction: bidirectional, optional: true, min_count: 0}
     - kind: ClusterHosting
       attributes:
@@ -183,7 +183,7 @@ extensions:
       relationships:
         - {name: termination_provider_network, peer: CircuitsProviderNetwork, kind: Attribute, cardinality: one, optional: true, identifier: dcimcircuitendpoint__termination_provider_network}
         - {name: tags, peer: BuiltinTag, kind: Attribute, cardinality: many, optional: true, identifier: dcimcircuitendpoint__tags}
-        # Becomes optional, because the source can leave it empty. Load this file whenever you load yours.
+        # Made optional, as the source can leave it empty. Always load this file with your schema.
         - {name: location, peer: LocationHosting, kind: Attribute, cardinality: one, identifier: circuit_endpoint__location, direction: bidirectional, max_count: 1, optional: true, min_count: 0}
     - kind: DcimDevice
       attributes:
@@ -225,7 +225,7 @@ extensions:
         # Custom field (object).
         - {name: backup_site, peer: LocationSite, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__backup_site}
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip4}
-        # The kind's own role cannot hold all of the source's role.
+        # The existing field role cannot hold every value of the source's role.
         - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__device_role}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__primary_ip6}
         - {name: oob_ip, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: dcimdevice__oob_ip}
@@ -415,9 +415,9 @@ extensions:
     - kind: VirtualizationVirtualMachine
       attributes:
         - {name: vcpus, kind: Text, optional: true}
-        # The kind's own memory cannot hold all of the source's memory.
+        # The existing field memory cannot hold every value of the source's memory.
         - {name: netbox_memory, kind: Number, optional: true, label: Netbox memory (MB)}
-        # The kind's own disk cannot hold all of the source's disk.
+        # The existing field disk cannot hold every value of the source's disk.
         - {name: netbox_disk, kind: Number, optional: true, label: Netbox disk (MB)}
         - name: status
           kind: Dropdown
@@ -452,5 +452,5 @@ extensions:
         - {name: primary_ip4, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip4}
         - {name: device, peer: DcimDevice, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__device}
         - {name: primary_ip6, peer: IpamIPAddress, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__primary_ip6}
-        # The kind's own role cannot hold all of the source's role.
+        # The existing field role cannot hold every value of the source's role.
         - {name: device_role, peer: DcimDeviceRole, kind: Attribute, cardinality: one, optional: true, identifier: virtualizationvirtualmachine__device_role}

@@ -38,7 +38,7 @@ DESTINATION = "infrahub"
 KNOWN_DESTINATION_SETTINGS = frozenset({"url", "token", "branch", "verify_ssl", "source", "owner"})
 INEFFECTIVE_FLAGS = {
     "CONTINUE_ON_FAILURE": "an apply always stops at the first operation that fails",
-    "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan's coverage",
+    "LOG_UNCHANGED_RECORDS": "unchanged objects are always recorded in the plan",
 }
 PROTECTIVE_KEYS = {
     "diffsync_flags": "at the top of the file",
@@ -206,7 +206,9 @@ def _check_adapter_entry(index: int, entry: EntryTable) -> Iterator[Configuratio
     }
     for key, value in keys.items():
         if value:
-            yield _unsupported_key_error(f"schema_mapping.{index}.{key}", "an adapter reads its rows itself")
+            yield _unsupported_key_error(
+                f"schema_mapping.{index}.{key}", "an infrahub-sync adapter does its own mapping of the source's data"
+            )
 
 
 def _is_meant_for_peers(config: SyncConfiguration, index: int, unknown: list[UnknownKey]) -> bool:
@@ -247,7 +249,7 @@ def _check_field(location: str, mapped: FieldTable, hint: str) -> Iterator[Confi
     if mapped.reference_by is not None and mapped.reference is None:
         yield _key_error(location, "has reference_by but no reference", "add the peer's kind")
     if len(mapped.paths) > 1 and (mapped.reference is None or mapped.reference_by == "id"):
-        advice = "add the peer's kind as reference, without reference_by: id, or join the columns in a transform"
+        advice = "set reference to the linked kind and omit 'reference_by: id', or join the columns in a transform"
         yield _key_error(location, "has several columns, but only the key of a linked object may have several", advice)
 
 
@@ -271,14 +273,14 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
     in_destination = [name for name in credentials if has_literal_secret(settings[name])]
     for name in sorted(in_destination):
         yield (
-            f"destination.settings.{name} holds a credential: it is accepted and never stored or shown; "
+            f"destination.settings.{name} holds a credential. It is never stored or shown, but it is safer to "
             f"set {TOKEN_VARIABLE} instead"
         )
     source_settings = omit_public_headers(config.source.settings)
     in_source = [name for name, value in source_settings.items() if has_literal_secret(value)]
     for name in sorted(in_source):
         yield (
-            f"source.settings.{name} holds a credential: it is accepted and never stored or shown; "
+            f"source.settings.{name} holds a credential. It is never stored or shown, but it is safer to "
             "use a ${NAME} reference to the environment instead"
         )
 

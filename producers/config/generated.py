@@ -77,7 +77,7 @@ class InitLock(BaseModel):
     def render(self) -> str:
         """Return the text of the file."""
         comment = f"{SIGNATURE} Keep it with the configuration, and do not edit it.\n"
-        comment += "# `apply-ledger init --update` compares the files with it to find your edits.\n"
+        comment += "# `apply-ledger init --update` finds your edits by comparing your files with this one.\n"
         unset = {name for name in ("added", "maps_empty_columns", "file", "empty_endpoints") if not getattr(self, name)}
         content = self.model_dump(exclude=unset)
         return comment + yaml.dump(content, Dumper=_BlockDumper, sort_keys=False, allow_unicode=True)

@@ -58,7 +58,7 @@ def compile_destroys(
             continue
         deletes.add_candidates(operation, scope, selected)
         if not selected:
-            warnings.append(f"{operation.locate()}: the destroy matches no {operation.kind}.")
+            warnings.append(f"{operation.locate()}: the destroy operation matches no {operation.kind}.")
     return deletes, warnings, findings
 
 
@@ -223,8 +223,8 @@ class WriteCompiler:
         peers = self._resolver.resolve_peers(self.graph.declared[object_id].kind, name, link.entry.peers[name])
         if link.must_be_unchanged and set(peers) != set(self.graph.get(object_id, name)):
             problem = (
-                f"the entry has the same values as {self.graph.describe(object_id)}, and its {name} is needed for "
-                "matching, but refers to an object that is not defined yet"
+                f"the entry has the same values as {self.graph.describe(object_id)}. Its {name} is needed to "
+                "confirm the match, but refers to an object that is not defined yet"
             )
             raise CompileError(problem, "move the peer to an earlier operation")
         # What a later entry has declared at the other end of the link wins.

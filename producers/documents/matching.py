@@ -68,7 +68,7 @@ def find_match(
     [match] = found
     if match in siblings:
         problem = f"{subject} makes this entry a duplicate of {siblings[match].label}"
-        raise CompileError(problem, "remove one of them, or add a field that differs to matchOn")
+        raise CompileError(problem, "remove one of them, or extend matchOn with a field that tells them apart")
     return match
 
 
@@ -132,11 +132,11 @@ def _explain_mismatch(graph: Graph, unmatched: UnmatchedEntry, holder: str, key:
     if kind.kind != entry.kind:
         return "is of a different kind", "destroy that object"
     if operation.action == "create":
-        return "a create never matches an existing object", "use upsert"
+        return "a create operation never matches an existing object", "use upsert"
     for name, wanted in scope.items():
         if to_comparable(kind, name, graph.get(holder, name)) != to_comparable(kind, name, wanted):
             return f"its {name} puts it outside the scope", "widen the scope"
     advice = f"set matchOn to [{', '.join(key)}]"
     if match_key := operation.get_match_key(kind):
         return f"the entry is matched on {' and '.join(match_key)}, where the two differ", advice
-    return "the entry is matched by value, and the values differ", advice
+    return "the entry only matches an object with identical values, and the values differ", advice

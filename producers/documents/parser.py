@@ -114,7 +114,7 @@ class _ClientIds:
                 continue
             if operation.action == "destroy":
                 raise ParseError(
-                    f"A destroy runs before all other operations, so it cannot refer to {peer}",
+                    f"A destroy operation runs before all other operations, so it cannot refer to {peer}",
                     "use a human-friendly id",
                 )
             self._uses.append(_Use(peer, location, entry, kind, before=operation.number if for_matching else None))
@@ -280,7 +280,8 @@ class _Parser:
         has_invalid_id = client_id is not None and (client_id == "" or client_id.startswith("#"))
         if has_invalid_id or not isinstance(body, LocatedTable):
             raise ParseError(
-                "An entry must consist of a client id without # and a mapping of fields", 'write "sw1": {"name": "sw1"}'
+                "An entry must consist of a client id (a name without a leading #) and a mapping of fields",
+                'write "sw1": {"name": "sw1"}',
             )
         kind = self._choose_kind(operation, body)
         entry = Entry(location, client_id, kind, dict(operation.selector.values), dict(operation.selector.peers))
@@ -337,7 +338,10 @@ class _Parser:
         keyless = [kind for kind in kinds if not self._get_default_key(kind)]
         for kind in keyless:
             if operation.action == "upsert":
-                self.report.warn(operation.location, f"{kind} is matched by value, so a changed entry is a new object.")
+                self.report.warn(
+                    operation.location,
+                    f"{kind} has no key, so editing its values in the document creates a new object.",
+                )
             elif has_entries or len(keyless) == len(kinds):  # Without entries, one kind with a key is enough.
                 self.report.add(operation.location, f"{kind} has no key to reconcile on", 'set matchOn, or use "*"')
 

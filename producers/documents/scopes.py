@@ -81,12 +81,12 @@ class ScopedDeletes:
                 # A link to the root, such as "parent", is what makes this object a member.
                 is_outside = bool(peers) and root not in peers and set(peers) != set(wanted)
             elif name not in member.values and PROFILES_FIELD in member.links:  # Cascades omit inherited values.
-                return f"may be outside the scope, because a profile can give it another {name}"
+                return f"may be outside the scope, because a profile can give it a different {name}"
             else:
                 value = to_comparable(kind, name, member.values.get(name))
                 is_outside = value is not None and value != to_comparable(kind, name, wanted)
             if is_outside:
-                return f"is outside the scope, because it has another {name}"
+                return f"is outside the scope, because it has a different {name}"
         return None
 
 

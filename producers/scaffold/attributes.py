@@ -173,7 +173,7 @@ def _copy_name(entry: DraftEntry, attribute: Attribute) -> None:
     is_for_row_ids = attribute.name in name_prefixed_fields("id")  # It holds the ids of another source.
     if attribute.name in entry.fields or not is_free_text or is_for_row_ids or column is None:
         return
-    comment = f"Guess: the name, because the schema needs a value for {attribute.name}."
+    comment = f"Guess: the row's name is used, because the schema needs a value for {attribute.name}."
     entry.fields[attribute.name] = Field(attribute.name, Expression.from_column(column), column, comments=[comment])
     entry.fields[attribute.name].spell(_NAME_OR_SLUG, entry.rows)
 
@@ -189,5 +189,5 @@ def _add_placeholder(entry: DraftEntry, attribute: Attribute, placeholder: Const
     if attribute.choices is not None and placeholder.value not in attribute.choices:
         field.new_choices = [*field.new_choices, placeholder.value]
     field.comments.append(
-        f"Guess: {placeholder.value!r}, because the schema needs a value that the source does not have."
+        f"Guess: {placeholder.value!r} is used where the source has no value, because the schema needs one."
     )

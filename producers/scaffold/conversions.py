@@ -195,7 +195,7 @@ def build_strict_choice_field(candidate: Candidate) -> Field:
 
 
 def _explain_near(near: Mapping[Any, Any]) -> list[str]:
-    return [f"Guess: the nearest choice for {', '.join(map(str, near))}."] if near else []
+    return [f"Guess: the most similar dropdown choice is used for {', '.join(map(str, near))}."] if near else []
 
 
 def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
@@ -206,7 +206,7 @@ def _list_source_values(candidate: Candidate, value: Expression) -> list[Any]:
         key = value.text.rpartition(".")[2]
         values += [row.get(key) for row in _read_choice_rows(candidate.inventory, entry, column)]
     if any(isinstance(item, Mapping | list) for item in values):
-        raise UnmappableError("its values are not choices")
+        raise UnmappableError("its values are lists or objects, which cannot be dropdown choices")
     return sorted(set(filter(has_data, values)), key=str)
 
 
@@ -335,11 +335,11 @@ def _convert_quantity(candidate: Candidate, value: Expression) -> Field:
     if _stores_unit(candidate):
         return _convert_type(candidate, value)
     if column.is_usual_unit and not mentioned:
-        guess = f"Guess: it is the {column.quantity} in {column.unit}. The schema states no unit."
+        guess = f"Guess: this field holds the {column.quantity} in {column.unit}. The schema states no unit."
         field = _convert_type(candidate, value)
         return replace(field, comments=[guess, *field.comments])
     source_unit = f"{candidate.inventory.catalog.title} uses {column.unit or 'several units'}"
-    schema_unit = f"mentions {' and '.join(sorted(mentioned))}" if mentioned else "does not state its own"
+    schema_unit = f"mentions {' and '.join(sorted(mentioned))}" if mentioned else "does not state a unit"
     raise UnmappableError(f"{source_unit}, and the schema {schema_unit}")
 
 
@@ -366,7 +366,7 @@ def _convert_unit(candidate: Candidate, value: Expression, unit: str) -> Field:
         converted = f"{value} * {_round_factor(sizes[column.unit] / sizes[unit])}"
     else:
         converted = f"{value} / {_round_factor(sizes[unit] / sizes[column.unit])}"
-    comment = f"Converted to {unit} and rounded. What would become 0 stays empty."
+    comment = f"Converted to {unit} and rounded. If the result is 0, the field stays empty."
     relative_error = f"(({converted}) | round / ({converted}) - 1) | abs"
     rounding_test = Expression(f"{value} and {relative_error} > {_ROUNDING_TOLERANCE}")
     is_lossy = any(rounding_test.evaluate(candidate.entry.rows))
@@ -396,10 +396,10 @@ def _convert_type(candidate: Candidate, value: Expression) -> Field:
     if traits.type is ValueType.NUMBER and has_fractions and str not in types:  # Jinja cannot round text.
         is_lossy = any(isinstance(item, float) and not item.is_integer() for item in values)
         if candidate.can_stay_empty:
-            comment = "Infrahub's numbers are whole, so the field stays empty for a fraction."
+            comment = "Infrahub stores only whole numbers, so the field stays empty for a fraction."
             whole = Expression(f"{value} if {value} == {value} | int else none")
         else:
-            comment = "Infrahub's numbers are whole, so a fraction is rounded up."
+            comment = "Infrahub stores only whole numbers, so a fraction is rounded up."
             whole = Expression(f"{value} and {value} | round(0, 'ceil')")
         return replace(candidate.start_field(whole, comment), is_lossy=is_lossy)
     return candidate.start_field(value)

@@ -38,7 +38,7 @@ class Deriver:
         self, origin: DraftEntry, relationship: Relationship, kinds: Collection[str], depth: int = 0
     ) -> list[DraftEntry]:
         """Return a placeholder for a relationship of the origin, of the first of ``kinds`` that allows one."""
-        comment = f"Guess: a placeholder, because each {origin.kind.kind} needs a peer for {relationship.name}."
+        comment = f"Guess: this creates a placeholder, because each {origin.kind.kind} needs a {relationship.name}."
         for kind in self.schema.kinds:
             if kind.kind in kinds:
                 derived = self.derive(origin, kind, self._name_placeholder(origin, kind), comment, depth)

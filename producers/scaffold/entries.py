@@ -242,7 +242,7 @@ def _replace_row_ids(entry: DraftEntry, derived: Sequence[DraftEntry]) -> None:
     columns = [entry.fields[name].column for name in entry.identifiers]
     for reader in (entry, *derived):
         reader.id_columns = tuple(dict.fromkeys(column.name for column in columns if column is not None))
-        reader.id_comment = "Guess, because the column id repeats."
+        reader.id_comment = "Guess: used instead of the column 'id', which has duplicates."
 
 
 def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:
@@ -259,7 +259,7 @@ def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequen
         entry.add_filter(condition)
     if pair.guess:
         reason = "the file's name or its headings suggest it" if inventory.has_files else pair.guess
-        entry.comments.append(f"Guess: this kind, because {reason}.")
+        entry.comments.append(f"Guess: this kind was chosen because {reason}.")
     return entry
 
 

@@ -497,7 +497,7 @@ def _find_one_sided_relationships(
 
 def _define_end(kind: str, definition: Definition, far_end: Relationship) -> Addition:
     direction = OPPOSITE_DIRECTIONS.get(far_end.direction, far_end.direction)
-    comment = f"The other end of {definition['peer']}.{far_end.name}, through which a sync fills that."
+    comment = f"The other end of {definition['peer']}.{far_end.name}. A sync sets the link from this end."
     same_link = {"identifier": far_end.identifier, "direction": direction}
     return Addition(kind, definition | same_link, comment, only_if_mapped=True)
 
@@ -543,9 +543,7 @@ def propose_fields(
             if field.is_relaxed and (not is_update or _has_row_without_peer(entry, field)):
                 defining_kind = schema.find_defining_kind(entry.kind, field.name)
                 definition = schema.restate_relationship(defining_kind, field.name) | {"optional": True, "min_count": 0}
-                comment = (
-                    "Becomes optional, because the source can leave it empty. Load this file whenever you load yours."
-                )
+                comment = "Made optional, as the source can leave it empty. Always load this file with your schema."
                 relaxed[defining_kind, field.name] = Addition(defining_kind, definition, comment)
     # Where tables share a kind, the columns with values come first, so that those decide a field's name and type.
     for entry, column in sorted(unmapped, key=lambda item: item[0].is_empty(item[1])):
@@ -780,7 +778,7 @@ def _explain_field_name(name: str, column: Column) -> str:
         return f"Custom field ({column.custom_type})."
     if name not in column.new_field_names[1:]:
         return ""
-    return f"The kind's own {column.new_field_names[0]} cannot hold all of the source's {column.name}."
+    return f"The existing field {column.new_field_names[0]} cannot hold every value of the source's {column.name}."
 
 
 def _define_relationship(kind: str, name: str, link: Column, peer: str, schema: Schema) -> Definition:

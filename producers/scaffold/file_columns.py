@@ -293,7 +293,7 @@ def _fit_attribute(candidate: Candidate, rows: Sequence[Row]) -> Field:
         raise UnmappableError("it is long free text")
     units = [unit.lower() for unit in candidate.schema.list_units(entry.kind, attribute.name)]
     if _is_measurement(attribute) and not agreeing and not has_words(column.name, units):
-        raise UnmappableError(f"nothing shows that it has the unit of {attribute.name}")
+        raise UnmappableError(f"it may not use the same unit as {attribute.name}")
     return mapped
 
 
@@ -507,7 +507,9 @@ def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> 
                 next_action="give --add a column that is listed in the generated comments; secrets are never listed",
             )
         if not any(entry.reads(column) for entry, column in places):
-            reason = places[0][0].doubts.get(name, "it is empty, or its field is taken or may not be added")
+            reason = places[0][0].doubts.get(
+                name, "it is empty, its field is already mapped, or a new field is not allowed"
+            )
             raise ConfigurationError(
                 f"The column {name!r} cannot be mapped, because {reason}.",
                 next_action=(

@@ -160,7 +160,11 @@ class LinkMapper:
         if named_afar or relationship.optional:
             return self._keep_fitting(entry, relationship, named_afar)
         fitting = self._keep_fitting(entry, relationship, spare)
-        return [replace(fitting[0], guess="the only link to that kind")] if len(fitting) == 1 else []
+        return (
+            [replace(fitting[0], guess="this is the only unused column that links to the required kind")]
+            if len(fitting) == 1
+            else []
+        )
 
     def _has_named_far_end(self, entry: DraftEntry, relationship: Relationship, link: Column) -> bool:
         for peers, end in self._list_far_ends(relationship, link):
@@ -403,7 +407,7 @@ class LinkMapper:
 
         name = spellings[0].value
         peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
-        comment = f"Guess: placeholders, because each {entry.kind.kind} needs a {relationship.name}."
+        comment = f"Guess: this creates placeholders, because each {entry.kind.kind} needs a {relationship.name}."
         placeholders = self._deriver.derive(entry, peer, name, comment)
         if not placeholders:  # The report shows the rows without a peer.
             return []
@@ -469,7 +473,9 @@ def _map_links(entry: DraftEntry, relationship: Relationship, links: Sequence[_L
     is_only_source_of_peer = len(links) == 1 and not first.column.many
     if first.types is not None and is_only_source_of_peer and not relationship.optional:
         entry.add_filter(FilterTable(field=first.column.peer_type, operation="in", value=[*first.types, None]))
-        entry.comments.append(f"Rows are left out if their {first.column.name} cannot be the {relationship.name}.")
+        entry.comments.append(
+            f"Rows are left out if their {first.column.name} has the wrong type for the field {relationship.name}."
+        )
         values = [Expression.from_column(first.column)]
     else:
         values = []
@@ -496,20 +502,24 @@ def _select_peers(relationship: Relationship, link: _Link, parent: str | None) -
     column = link.column
     value = Expression.from_column(column)
     if link.types is not None:
-        comments.append("Only peers of the listed types fit.")
+        comments.append("This field can only link to objects of the listed types.")
         if column.many:
             value = Expression(f"{value} | selectattr({column.peer_type!r}, 'in', {link.types!r}) | list")
         else:
             value = Expression(f"{value} if {Expression.parse(column.peer_type)} in {link.types!r} else none")
     if parent is not None and not column.many:
-        comments.append(f"The schema takes only a peer with the same {parent}.")
+        comments.append(f"The schema only allows a link to an object with the same {parent}.")
         peers_parent, own_parent = (Expression.parse(f"{start}{parent}.id") for start in (f"{column.name}.", ""))
         value = Expression(f"{value} if {peers_parent} == {own_parent} else none")
     if column.many and relationship.cardinality == "one":
-        comments.append("The schema takes one peer, so the field stays empty for a row that has several.")
+        comments.append(
+            "The schema allows only one linked object, so the field stays empty for a row that has several."
+        )
         value = Expression(f"{value} if ({value} or []) | length == 1 else none")
     if link.exceptions:
-        comments.append("The field stays empty for the listed rows, whose peer is of another kind or takes only one.")
+        comments.append(
+            "The field stays empty for the listed rows. Their target has the wrong kind, or accepts no second link."
+        )
         value = Expression(f"none if id in {link.exceptions!r} else {value}")
     return value, comments
 

@@ -363,7 +363,11 @@ def _explain_doubt(candidate: _Candidate, schema: Schema, subjects: Counter[str]
         return ""
     if candidate.naming is _Naming.LOOSE:
         return f"{kind.kind} only has a similar name"
-    return f"{kind.kind} seems to belong to another subject" if _is_foreign(candidate, schema, subjects) else ""
+    return (
+        f"{kind.kind} seems to belong to an unrelated part of the schema"
+        if _is_foreign(candidate, schema, subjects)
+        else ""
+    )
 
 
 def _is_foreign(candidate: _Candidate, schema: Schema, subjects: Counter[str]) -> bool:

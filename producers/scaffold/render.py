@@ -24,7 +24,9 @@ from producers.scaffold.schema import get_kind
 
 _WIDTH = 120
 _UNMAPPED_HEADING = "      # Not mapped. To take one: apply-ledger init --update --config-file FILE --add COLUMN"
-_MARKERS_HEADING = f"    # Cells are trimmed. One with any of these texts changes nothing.\n    {MARKERS_SETTING}:"
+_MARKERS_HEADING = (
+    f"    # Cells are trimmed. A cell with one of these values leaves its field unchanged.\n    {MARKERS_SETTING}:"
+)
 
 
 class _Dumper(yaml.SafeDumper):
@@ -39,9 +41,9 @@ def render_configuration(header: Mapping[str, Any], entries: Sequence[DraftEntry
     """Return the configuration file. ``header`` has its keys ``name``, ``source`` and ``destination``."""
     lines = [
         '# Written by `apply-ledger init`. Review it, above all the comments that start with "Guess".',
-        "# `apply-ledger doctor --config-file FILE` reports what it leaves out. Tokens come from the environment.",
+        "# `apply-ledger doctor --config-file FILE` reports what is not mapped. Tokens come from the environment.",
         *map(_wrap, _dump(dict(header)).replace(f"    {MARKERS_SETTING}:", _MARKERS_HEADING).split("\n")),
-        "# Ignore the objects that only Infrahub has, unless this source had them before.",
+        "# Ignore the objects that exist only in Infrahub, unless this source has synced them before.",
         "ignore_unclaimed: true",
         "",
         "schema_mapping:",
@@ -66,7 +68,7 @@ def _render_entry(entry: DraftEntry) -> Iterator[str]:
         yield f"    id_column: {_render_inline(list(entry.id_columns))}  # {entry.id_comment}"
     yield f"    identifiers: {_render_inline(list(entry.identifiers))}"
     if entry.merges_duplicates:
-        yield "    merge_duplicates: true  # An address that several rows have arrives once."
+        yield "    merge_duplicates: true  # Rows with the same address become one object."
     filters = [condition.model_dump(exclude_none=True) for condition in entry.filters]
     if filters and is_brief:
         yield _wrap(f"    filters: {_render_inline(filters)}")
@@ -133,7 +135,7 @@ def _render_transforms(field: Field) -> Iterator[str]:
             yield f"      - field: {_render_scalar(column)}"
             yield _render_expression(f"{{{{ {jinja} }}}}")
     if isinstance(field.qualify, Expression):
-        yield f"      - field: qualified_{field.name}  # For a row that shares its {field.name} with another one."
+        yield f"      - field: qualified_{field.name}  # Used if several rows have the same {field.name}."
         yield _render_expression(f"{{{{ {field.qualify.text} }}}}")
 
 
@@ -192,7 +194,7 @@ def render_extension(extension: Extension) -> str:
             lines += ["", f"{section}:"]
         for definition in definitions:
             if not is_new(definition):
-                comment = "Guess: a key, which this kind lacks. Without one, a sync cannot recognise its objects."
+                comment = "Guess: this adds a key to the kind, because a sync needs a key to recognise objects."
                 lines += _render_comments([comment], indent=2)
             lines += _render_block(definition, indent=2)
             lines += _render_additions(additions.pop(get_kind(definition), {}), indent=4)

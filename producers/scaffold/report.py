@@ -63,7 +63,7 @@ class MatchCount:
             others = len(self.unmatched) - _MAX_NAMED_ROWS
             names += f" and {others:,} more" if others > 0 else ""
             sentences.append(
-                f"{format_count(len(self.unmatched), 'row')} without an object will not be created: {names}."
+                f"{format_count(len(self.unmatched), 'row')} without a match in Infrahub will not be created: {names}."
             )
         if self.skipped:
             sentences.append(f"{format_count(self.skipped, 'row')} will be skipped as ambiguous or invalid.")
@@ -124,7 +124,7 @@ class MappingReport:
         """Return a line for each endpoint whose objects arrive without some values, under a heading for each cause."""
         causes = {
             "Columns with data that are not mapped": self.completeness.unmapped,
-            "Values that the mapping reads but does not deliver": self.completeness.discarded,
+            "Values in mapped columns that will not reach Infrahub": self.completeness.discarded,
         }
         sections = {}
         for heading, losses in causes.items():

@@ -241,7 +241,9 @@ class Sheet:
         origin = self.origin
         entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), is_derived=True)
         if column is None or is_placeholder:
-            entry.comments.append("Guess: a placeholder, because the schema needs a peer that no row names.")
+            entry.comments.append(
+                "Guess: this creates a placeholder, because the schema requires a link that the rows do not provide."
+            )
         else:
             entry.comments.append(f"One for each {column.name}.")
         return _select_rows(entry, column, is_filled=True) if column else entry
@@ -429,7 +431,7 @@ def _fill_attributes(entry: DraftEntry, name: _Value) -> bool:
             value = name
         else:
             return False
-        comment = f"Guess, because the schema needs a value for {attribute.name}."
+        comment = f"Guess: init chose this value, because the schema requires {attribute.name}."
         entry.fields[attribute.name] = Field(attribute.name, value, comments=[comment], is_synthetic=True)
     return True
 

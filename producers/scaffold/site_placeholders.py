@@ -98,7 +98,7 @@ def _build_site_entry(entry: DraftEntry, link: Column, name: Expression, invento
         rows=inventory.read(endpoint),
         filters=[],
         fields={field: Field(field, name) for field in entry.fields},
-        comments=[*entry.comments, "Each site gets one, which is renamed with the site."],
+        comments=[*entry.comments, "Each site gets its own placeholder, which is renamed when the site is renamed."],
     )
     if unsuitable := _list_unsuitable_location_types(entry, link, inventory):
         sites.add_filter(FilterTable(field="location_type.name", operation="not in", value=unsuitable))

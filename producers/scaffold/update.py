@@ -171,7 +171,9 @@ class _ConfigurationMerge(_Merge):
             elif index in in_own:
                 self._merge_entry(own[in_own[index]], {}, entry)
             elif _name_rows(entry) in reserved:
-                self._conflicts.append(f"{entry['mapping']} keeps its entries. init would add one for {entry['name']}.")
+                self._conflicts.append(
+                    f"The mapping of {entry['mapping']} stays as it is. init would add an entry for {entry['name']}."
+                )
             else:
                 self._append(root, "schema_mapping", entry)
         if root.get("order"):

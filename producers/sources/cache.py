@@ -231,14 +231,14 @@ class CachingSource:
 
         # Rows can appear without an entry: by entering a filter, or as the components of a new device in Nautobot.
         if len(rows) != self._counts[endpoint]:
-            raise FullReadRequiredError("the log does not explain the number of rows")
+            raise FullReadRequiredError("the number of rows does not match the change log")
         self._rows_reused += reused
         ordered = sorted(rows, key=lambda row_id: (len(row_id), row_id))  # This suits both numbers and UUIDs.
         return {row_id: rows[row_id] for row_id in ordered}
 
     def _require_no_side_effects(self, endpoint: str, cached: Mapping[str, str]) -> None:
         if not self._source.is_logged(endpoint):
-            raise FullReadRequiredError("the log does not cover them")
+            raise FullReadRequiredError("the change log does not cover these endpoints")
         derived = side_effects.find_derived_field(self._source.find_field_names(endpoint), self._changes)
         if derived is not None:
             raise FullReadRequiredError(f"{derived} depends on other objects")

@@ -157,7 +157,7 @@ class ChangeLog:
         has_other_past = self._count(start.time - _RECENT, start.time) != start.recent
         has_backdated_entries = end.total > start.total + count
         if has_other_past or has_backdated_entries:
-            raise FullReadRequiredError("the change log has a gap or a late entry")
+            raise FullReadRequiredError("the change log has a gap or a backdated entry")
         if count > limit:
             raise FullReadRequiredError(f"the change log has {count:,} new entries")
 

@@ -77,7 +77,7 @@ async def test_reconcile_deletes_last_and_dependents_first(lab: DocumentLab) -> 
 async def test_changed_entry_collides_when_reconciled_by_value(lab: DocumentLab) -> None:
     await lab.converge(reconcile("Host", on="*", a={"note": "x"}))
     (message,) = await lab.refuse(reconcile("Host", on="*", a={"note": "y"}))
-    assert "already exists with the same name, but the entry is matched by value" in message
+    assert "already exists with the same name, but the entry only matches an object" in message
 
 
 @pytest.mark.slow
@@ -167,7 +167,7 @@ async def test_cascade_stays_inside_the_scope(lab: DocumentLab) -> None:
     ports = upsert("Port", p={"host": "#a", "tenant": "#blue"})
     await lab.run(upsert("Tenant", "red", "blue"), upsert("Host", a={"tenant": "#red"}), ports)
     (message,) = await lab.refuse(reconcile("Host", scope={"tenant": "red"}))
-    assert "is outside the scope, because it has another tenant" in message
+    assert "is outside the scope, because it has a different tenant" in message
 
 
 async def test_component_without_the_fields_of_the_scope_goes_with_its_parent(lab: DocumentLab) -> None:
@@ -193,7 +193,9 @@ async def test_review_counts_the_objects_that_a_document_releases(lab: DocumentL
 async def test_destroy_without_a_match_gives_a_warning(lab: DocumentLab) -> None:
     lab.pipeline.add("LabHost", name="a")
     run = await lab.compile(destroy("Host", name="typo"), destroy("Host", site="typo"), destroy("Host", name="a"))
-    assert list(run.warnings) == [f"lab.ndjson:{n}, operation {n}: the destroy matches no LabHost." for n in (1, 2)]
+    assert list(run.warnings) == [
+        f"lab.ndjson:{n}, operation {n}: the destroy operation matches no LabHost." for n in (1, 2)
+    ]
 
 
 async def test_review_names_the_ends_of_a_deleted_cable(lab: DocumentLab) -> None:

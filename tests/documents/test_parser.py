@@ -27,7 +27,9 @@ def test_every_entry_needs_the_fields_of_match_on() -> None:
 @pytest.mark.rules("S14", "S16")
 def test_upsert_without_a_key_warns() -> None:
     cables = operation("upsert", "Cable", {"c": {"color": "red"}})
-    assert parse(cables).warnings == ["doc:1: LabCable is matched by value, so a changed entry is a new object."]
+    assert parse(cables).warnings == [
+        "doc:1: LabCable has no key, so editing its values in the document creates a new object."
+    ]
     assert not parse(cables | {"matchOn": ["color"]}).warnings
 
 

@@ -88,14 +88,14 @@ async def test_match_by_value_is_refused_if_a_later_peer_differs(lab: DocumentLa
     cable = upsert("Cable", c={"ends": ["#end"]})
     await lab.converge(cable, upsert("Host", end={"name": "a"}))
     (message,) = await lab.refuse(cable, upsert("Host", end={"name": "b"}))
-    assert "its ends is needed for matching" in message
+    assert "Its ends is needed to confirm the match" in message
 
 
 @pytest.mark.parametrize(
     ("operation", "reason", "advice"),
     [
         (upsert("Host", "a", scope={"note": "green"}), "its note puts it outside the scope", "widen the scope"),
-        (create("Host", "a"), "a create never matches an existing object", "use upsert"),
+        (create("Host", "a"), "a create operation never matches an existing object", "use upsert"),
         (upsert("Host", on=["serial"], a={"serial": "1"}), "the entry is matched on serial", "set matchOn to [name]"),
     ],
 )

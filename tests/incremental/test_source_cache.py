@@ -32,7 +32,7 @@ from tests.support.servers.sandbox import RunningSandbox
 
 BOTH = pytest.mark.parametrize("name", ["netbox", "nautobot"])
 PORTS = {"dcim.interfaces": "name, description, device.name"}
-GAP = "full (the change log has a gap or a late entry)"
+GAP = "full (the change log has a gap or a backdated entry)"
 VIEW_PERMISSIONS = build_permission("users.objectpermission")
 PORTS_OF_ONE_SITE = build_permission("dcim.interface", {"device__site_id": 2})
 
@@ -250,8 +250,8 @@ async def test_renamed_peer_of_an_unmapped_endpoint_refreshes_only_its_rows(
         ("netbox", "dcim.devices", "interface_count", "add_interface", "interface_count depends on other objects"),
         ("netbox", "dcim.interfaces", "cable and cable.label", "connect", "cable depends on other objects"),
         ("netbox", "dcim.interfaces?site_id=1", "name", "swap_sites", "a filter depends on other objects"),
-        ("nautobot", "dcim.interfaces", "name", "add_device", "the log does not explain the number of rows"),
-        ("netbox", "plugins.bgp.sessions", "name", "edit_interface", "the log does not cover them"),
+        ("nautobot", "dcim.interfaces", "name", "add_device", "the number of rows does not match the change log"),
+        ("netbox", "plugins.bgp.sessions", "name", "edit_interface", "the change log does not cover these endpoints"),
     ],
 )
 async def test_endpoint_is_read_in_full_if_its_entries_do_not_suffice(

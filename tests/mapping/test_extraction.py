@@ -63,7 +63,7 @@ async def test_source_count_mismatch_fails_extraction(tmp_path: Path, monkeypatc
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
-    assert "2 rows after counting 3" in caught.value.message
+    assert "2 rows after reporting a total of 3" in caught.value.message
 
 
 @pytest.mark.parametrize("concurrent", [True, False])

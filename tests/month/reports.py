@@ -29,7 +29,12 @@ from tests.month.model import (
 from tests.month.nodes import Node, Nodes
 from tests.month.person import Held, describe_change, group_by_request
 
-_WAITING_REASONS = ("the next proposal", "the open proposal", "must be merged first", "is approved in run")
+_WAITING_REASONS = (
+    "the next Proposed Change",
+    "the open Proposed Change",
+    "must be merged first",
+    "is approved in run",
+)
 """How a plan says that a change waits for a proposal. That counts only while one is open."""
 _LINKED_KINDS = {SENSOR: (RACK, CABINET, SITE)}
 """The kinds of the same source whose skipped rows can cost an object an optional link."""
@@ -282,13 +287,13 @@ class Explanations:
             return line.disposition == "problem" and any(problem.key == line.problem for problem in self._problems)
         if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
             return True
-        if any(f"claims it in the open proposal of run {run_id}" in line.reason for run_id in self._open_runs):
+        if any(f"uses it in the open Proposed Change of run {run_id}" in line.reason for run_id in self._open_runs):
             return True
         name = format_object(line.kind, line.identity)
         if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):
             return True
         pending = {change.approval.run_id for change in self._held if change.approval.is_pending}
-        if any(f"until run {run_id} is decided" in line.reason for run_id in pending):
+        if any(f"until run {run_id} is approved or rejected" in line.reason for run_id in pending):
             return True
         rejections = [change.approval.run_id for change in self._held if change.approval.rejection is not None]
         return any(run_id in line.reason for run_id in rejections)

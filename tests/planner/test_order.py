@@ -98,8 +98,8 @@ async def test_explicit_order_defers_optional_references_and_fails_on_mandatory_
     *creates, step = operations(run)
     assert [(operation.tier, operation.kind) for operation in creates] == list(enumerate(order))
     assert (step.step, list(step.field_values)) == (1, ["name", "tags"])
-    about_order = [warning for warning in run.warnings if warning.startswith("order puts")]
-    assert [warning.split(",")[0] for warning in about_order] == ["order puts LabDevice before LabSite"]
+    about_order = [warning for warning in run.warnings if warning.startswith("'order' puts")]
+    assert [warning.split(",")[0] for warning in about_order] == ["'order' puts LabDevice before LabSite"]
 
     assert (await pipeline.apply(run)).exit_code is ExitCode.STOPPED_UNWRITTEN
     assert [event["error"] for event in pipeline.events("operation.failed")] == ["PeerNotFoundError"]

@@ -44,7 +44,7 @@ async def test_reconcile_spares_a_component_whose_profile_may_put_it_outside_the
     port = add("LabPort", name="p", profiles=[add("ProfileLabPort", name="base", note="theirs")])
     add("LabHost", name="a", note="ours", ports=[port])
     (message,) = await lab.refuse(reconcile("Host", scope={"note": "ours"}))
-    assert "a profile can give it another note" in message
+    assert "a profile can give it a different note" in message
 
 
 @pytest.mark.slow

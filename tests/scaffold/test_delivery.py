@@ -14,7 +14,7 @@ pytestmark = pytest.mark.slow
 
 AMS = row("dcim.sites", 1, "AMS")
 SW1, SW2 = row("dcim.devices", 1, "sw1"), row("dcim.devices", 2, "sw2")
-DISCARDED = "Values that the mapping reads but does not deliver:"
+DISCARDED = "Values in mapped columns that will not reach Infrahub:"
 
 
 def init(trial: Trial) -> str:

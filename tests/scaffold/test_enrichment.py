@@ -115,7 +115,7 @@ def test_sheet_updates_its_matches_and_reports_the_other_rows(
     output = init(trial, "Asset register.csv", "\n".join(["\ufeffHostname;Serial No.", *rows]))
 
     assert "Asset register: 2 of 5 rows will update an existing object." in output
-    assert "1 row without an object will not be created: DcimDevice 'PRINTER'" in output
+    assert "1 row without a match in Infrahub will not be created: DcimDevice 'PRINTER'" in output
     assert "2 rows will be skipped" in output
     assert "sw3.b.example" in output
     assert output.endswith("next: apply-ledger sync second --continue-on-error\n")
@@ -180,7 +180,7 @@ def test_lists_of_existing_peers_are_linked(
 ) -> None:
     for name in ("gold", "silver"):
         sandbox.store.create("BuiltinTag", {"name": name})
-    assert "does not deliver" not in init(trial, file_name, content)
+    assert "will not reach Infrahub" not in init(trial, file_name, content)
     assert list_fields(trial) == {"name": "Hostname", "tags": "Tags"}
     links = [link for operation in trial.plan() for link in operation.relationships or () if link.field == "tags"]
     assert sorted(len(link.peers) for link in links) == [1, 2]

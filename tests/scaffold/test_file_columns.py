@@ -40,13 +40,13 @@ def list_hosts(**columns: Any) -> list[dict[str, Any]]:
         ({"version": "17.10"}, "version"),
         ({"psu": {"description": "AC"}}, "psu.description"),
         ({"type": None}, "type  (doubtful: it has no value, and Infrahub has values for type)"),
-        ({"memory": None}, "memory  (doubtful: nothing shows that it has the unit of memory_gb)"),
+        ({"memory": None}, "memory  (doubtful: it may not use the same unit as memory_gb)"),
         ({"status": 1}, "status  (doubtful: its values do not suit status)"),
         ({"status": "online"}, "status  (doubtful: its values do not suit status)"),
         ({"type": "network"}, "type  (doubtful: it differs from type in 4 of 4 objects)"),
         ({"speed": 1}, "speed  (doubtful: it differs from speed in 4 of 4 objects)"),
         ({"Disks": 2}, "Disks  (doubtful: it looks like a count, and disk is a size)"),
-        ({"memory": 4096}, "memory  (doubtful: nothing shows that it has the unit of memory_gb)"),
+        ({"memory": 4096}, "memory  (doubtful: it may not use the same unit as memory_gb)"),
         ({"uptime": 60}, "uptime  (doubtful: it changes with each poll)"),
     ],
 )
@@ -161,7 +161,7 @@ def test_pair_only_updates_if_any_row_matches(trial: Trial, sandbox: RunningSand
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sheet = "\n".join(["Hostname,Serial", "sw1,A", *(f"laptop{number},L{number}" for number in range(9))])
     output = init(trial, "assets.csv", sheet, "--pair", "assets=AcmeDevice")
-    assert "9 rows without an object will not be created" in output
+    assert "9 rows without a match in Infrahub will not be created" in output
     assert "--create" in output
     trial.run("sync", "--yes")
     assert read_values(sandbox, "AcmeDevice", "serial") == {"sw1": "A", "sw2": None, "sw3": None, "sw4": None}

@@ -35,8 +35,8 @@ def test_kinds_and_fields_are_found_by_synonym_label_and_relationship(trial: Tri
 
     expected = {"serial_no": "007", "inventory": "A1", "operating_system": "EOS", "housed_in": "AMS"}
     assert trial.list_creates("AcmeBox") == {"sw1": expected}
-    assert "Guess: this kind, because it is the platform of" in trial.read()
-    assert "Guess: the only link to that kind" in trial.read()
+    assert "Guess: this kind was chosen because it is the platform of" in trial.read()
+    assert "Guess: this is the only unused column that links to the required kind" in trial.read()
 
 
 def test_one_kind_serves_several_tables_if_their_links_ask_for_it(trial: Trial) -> None:
@@ -226,7 +226,7 @@ def test_optional_unique_attribute_is_not_left_to_collide(trial: Trial) -> None:
     trial.run("init")
 
     assert trial.list_creates("AcmeSite") == {"AMS": {"site_id": "AMS"}, "FRA": {"site_id": "FRA"}}
-    assert "Guess: the name, because the schema needs a value for site_id" in trial.read()
+    assert "Guess: the row's name is used, because the schema needs a value for site_id" in trial.read()
 
 
 def test_location_beats_a_synonym_in_another_namespace(trial: Trial) -> None:

@@ -61,7 +61,7 @@ def test_near_choice_serves_one_value_and_the_other_gets_a_new_one(trial: Trial)
 
     planned = {name: fields["status"] for name, fields in trial.list_creates("AcmeDevice").items()}
     assert planned == {"planned": "provisioning", "staged": "staged", "failed": "failed"}
-    assert "Guess: the nearest choice for planned." in trial.read()
+    assert "Guess: the most similar dropdown choice is used for planned." in trial.read()
 
 
 # Relationships

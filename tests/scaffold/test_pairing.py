@@ -83,7 +83,7 @@ def test_same_name_in_the_namespace_of_another_subject_gives_no_pair(trial: Tria
     cloud_tenant = kind("Tenant", namespace="Azure", kind="AzureTenant")
     trial.serve_kinds(kind("Site"), kind("Device", SITE), cloud_tenant)
 
-    assert "is new, because AzureTenant seems to belong to another subject" in run(trial, "init")
+    assert "is new, because AzureTenant seems to belong to an unrelated part of the schema" in run(trial, "init")
 
 
 @pytest.mark.parametrize(

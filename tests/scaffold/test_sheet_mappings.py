@@ -44,7 +44,7 @@ def test_ten_columns_give_at_most_80_lines_and_two_short_expressions(
     trial: Trial, load_schema: Callable[[], Any]
 ) -> None:
     trial.serve_schema(load_schema())
-    assert "does not deliver" not in init(trial, DEVICES)
+    assert "will not reach Infrahub" not in init(trial, DEVICES)
 
     lines = trial.read().splitlines()
     expressions = [line for line in lines if "expression:" in line]

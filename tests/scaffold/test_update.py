@@ -327,4 +327,4 @@ def test_update_relaxes_a_link_only_for_a_row_that_lacks_it(trial: Trial) -> Non
     assert "Nothing is new." in trial.run(*UPDATE)
 
     server.rows.update({"tenancy.tenants": [RETAIL], "dcim.devices": [device | {"tenant": None}]})
-    assert "Becomes optional" in trial.run(*UPDATE)
+    assert "Made optional" in trial.run(*UPDATE)

@@ -86,7 +86,7 @@ def test_file_that_fits_the_mapping_in_two_ways_is_refused(tmp_path: Path) -> No
 
 @pytest.mark.parametrize("text", ["{}", '{"sw1": null}', '{"error": "denied"}', '{"error": {"code": 403}}'])
 def test_poll_without_an_answer_is_refused(tmp_path: Path, text: str) -> None:
-    with pytest.raises(SourceUnreadableError, match="when a host answers"):
+    with pytest.raises(SourceUnreadableError, match="when at least one host returns data"):
         read_file(JsonSource, tmp_path / "facts.json", text, "_key", "serial")
 
 

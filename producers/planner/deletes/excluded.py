@@ -24,7 +24,9 @@ from producers.planner.match.peers import PeerIndex
 from producers.planner.model import Dependency, Matches, PlanningContext, Row, StageHolds, Unlink
 from producers.planner.problems import Problems
 
-_EXCLUDED = Hold(cause="source_changed", reason="it deletes objects that the source still has, but a filter excludes")
+_EXCLUDED = Hold(
+    cause="source_changed", reason="it deletes objects that are still in the source, but are excluded by a filter"
+)
 
 
 def resolve_exclusions(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:

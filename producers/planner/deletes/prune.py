@@ -48,7 +48,7 @@ from producers.planner.writes.diff import Diff, is_removable
 from producers.planner.writes.preconditions import Preconditions, find_preconditions
 
 _ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
-_FOREIGN = Hold(cause="unconfirmed_delete", reason="it replaces objects that another source was the last to map")
+_FOREIGN = Hold(cause="unconfirmed_delete", reason="it replaces objects that were last synced by another source")
 
 
 @dataclass(frozen=True, slots=True)

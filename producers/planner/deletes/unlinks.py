@@ -309,9 +309,9 @@ class _Delay(NamedTuple):
 
 
 _IN_GRACE = _Delay("waits for a grace period", "left_alone")
-_SCHEDULED = _Delay("is left to the schedule, or to a pass with --prune", "left_alone")
+_SCHEDULED = _Delay("waits for a scheduled sync, or for a sync with --prune", "left_alone")
 _BLOCKED = _Delay("has a problem", "problem")
-_IN_DOUBT = _Delay("depends on the decision about a reassigned row id", "held")
+_IN_DOUBT = _Delay("waits until somebody decides whether the source has reassigned a row id", "held")
 
 
 class _DelayFinder:

@@ -131,7 +131,9 @@ class ValueCheck:
             return None
         if isinstance(operand, bool):  # YAML has lost its spelling.
             examples = '`"true"` or `"yes"`' if operand else '`"false"` or `"no"`'
-            return Misspelling(f"{self._field} is text", f"write the source's word in quotes, such as {examples}")
+            return Misspelling(
+                f"{self._field} is text", f"write the value in quotes, as the source spells it, such as {examples}"
+            )
         return Misspelling(f"{self._field} is text", f'write `"{operand}"` in quotes')
 
     def _advise_on_list(self) -> str:

@@ -215,7 +215,7 @@ class _RowReader:
             self._progress(self._done, max(self._total, self._done) if self._total else self._total)
         if expected is not None and number != expected:
             raise IncompleteExtractionError(
-                f"The source endpoint {endpoint} returned {number} rows after counting {expected}, "
+                f"The source endpoint {endpoint} returned {number} rows after reporting a total of {expected}, "
                 "which makes the read unreliable.",
                 next_action="plan again when the source is idle",
             )

@@ -179,7 +179,7 @@ def _skip_merged_rows(
                 reason = f"it may also be in a row of {entry.row_set} that is missing or cannot be read"
                 problems.skip(row.record, reason, disposition="left_alone")
             elif parents is not None and not parents[name].isdisjoint(lost):
-                reason = f"it is also in a list of {entry.row_set} that is missing"
+                reason = f"it also comes from a list that is now missing from {entry.row_set}"
                 problems.skip(row.record, reason, disposition="left_alone")
 
 

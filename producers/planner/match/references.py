@@ -257,7 +257,7 @@ class _Resolver:
         nodes = self._index.find_nodes(link.peer_kinds, text)
         if not nodes and _may_come_from_template(link, self._templated_parents):
             self.needs_second_pass = True
-            reason = f"its {link.field.name} comes from a template, so it waits for a second pass"
+            reason = f"its {link.field.name} will be created from a template, so it waits for a second pass of the sync"
             self._skip(link, reason, because=None, disposition="held")
             return None
         if len(nodes) != 1:

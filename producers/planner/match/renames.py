@@ -190,7 +190,7 @@ def _hold_reassigned_ids(
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers.get(rename.node.id, "")
         if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
-            sign = f"keys of {kind} have changed again since their reassigned ids were rejected"
+            sign = f"keys of {kind} have changed again since the earlier renames were rejected"
         elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
             sign = "the source's address or id_column has changed since the row ids were recorded"
         elif mass_rename:
@@ -198,7 +198,7 @@ def _hold_reassigned_ids(
         elif _is_in_chain(matches, rename):
             sign = f"keys of {kind} pass from row to row, as they do when a source reassigns its ids"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = f"the id of a dropped row of {kind} is back with a different key, as when a source reuses its ids"
+            sign = f"the id of a removed {kind} row is back with a different key, so the source may be reusing ids"
         elif rename.node.id in undecided:
             sign = f"an earlier pass suspected that these row ids of {kind} were reassigned"
         else:
@@ -239,7 +239,7 @@ def _explain_mass_rename(
         is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1
         is_majority = 2 * count > tracked[kind]
         if is_many and is_majority:
-            return f"{count:,} of {tracked[kind]:,} objects of {kind} change their key, as in a rebuilt source"
+            return f"{count:,} of {tracked[kind]:,} objects of {kind} change their key, which suggests a rebuilt source"
     return None
 
 

@@ -152,7 +152,7 @@ def _describe_similar_nodes(context: PlanningContext, similar_nodes: Mapping[Row
         sources = " and ".join(context.claims.list_other_claimants(node.id))
         examples.append(f"the new {new} looks like {existing} of {sources}")
     if omitted := len(similar_nodes) - len(examples):
-        examples.append(f"and so on for {omitted:,} more")
+        examples.append(f"and {omitted:,} more")
     return (
         f"{', '.join(examples)} "
         "(to enrich the existing objects instead, set update_only on the entry and the match option on its identifier)"

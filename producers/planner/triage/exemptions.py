@@ -28,7 +28,9 @@ from producers.planner.deletes.prune import is_protected_as_adopted
 from producers.planner.deletes.unlinks import DroppedNodes, find_doubted_nodes
 from producers.planner.triage.wanted import WantedPlan
 
-_PART_OF_DROPPED = Hold(cause="approval_rule", reason="it deletes what belongs to a dropped object that stays for now")
+_PART_OF_DROPPED = Hold(
+    cause="approval_rule", reason="it deletes parts of an object that is gone from the source, but is not deleted yet"
+)
 
 
 def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:

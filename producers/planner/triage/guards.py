@@ -26,7 +26,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        hold = Hold(cause="source_changed", reason=f"{changed_settings}, so missing rows may only be hidden")
+        hold = Hold(cause="source_changed", reason=f"{changed_settings}, so missing rows may still exist in the source")
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:
             is_removal = change.cascade or change.starts_grace_period

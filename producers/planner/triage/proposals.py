@@ -88,7 +88,7 @@ class ProposalQueue:
                 reasons[change.target] = f"it is approved in run {run.run_id}"
         if proposal := self._proposal_ahead:
             for change in self._context.ledger.decisions.proposed:
-                reasons[change.target] = f"it has a change in the open proposal of run {proposal.run_id}"
+                reasons[change.target] = f"it has a change in the open Proposed Change of run {proposal.run_id}"
         return reasons
 
     def skip_unready(self, content: PlanContent) -> QueueReport:
@@ -98,7 +98,7 @@ class ProposalQueue:
         written = ready.written_targets
 
         if self._outdated:
-            withdrawn, cause = self._outdated, "a fresh plan would drop, hold or alter"
+            withdrawn, cause = self._outdated, "a fresh plan would omit, alter or require approval for"
         else:  # Only a pass that writes directly can replace proposed changes. Other passes skip them as queued.
             withdrawn = [change for change in ledger.decisions.proposed if change.target in written]
             cause = "it replaces"
@@ -164,7 +164,7 @@ def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> d
     reasons = {}
     for delete in content.deletes:
         if rival := _find_rival(context, [delete]):
-            reasons[delete.target] = f"{rival.source} claims it in the open proposal of run {rival.run_id}"
+            reasons[delete.target] = f"{rival.source} uses it in the open Proposed Change of run {rival.run_id}"
     return reasons
 
 
@@ -173,13 +173,13 @@ def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dic
     reasons = {}
     for delete in content.deletes:
         if not queued.isdisjoint(collect_removed([delete])):
-            reasons[delete.target] = "an object in its cascade has a change that must be merged first"
+            reasons[delete.target] = "deleting it would also remove an object with a change that must be merged first"
     return reasons
 
 
 def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Skip the writes of the safe plan. Its claims need no proposal, so they do not wait."""
-    return dict.fromkeys(content.written_targets - in_held_plan, "it waits for the next proposal")
+    return dict.fromkeys(content.written_targets - in_held_plan, "it waits for the next Proposed Change")
 
 
 def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
@@ -187,7 +187,7 @@ def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dic
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
     need_safe_plan = find_dependents(content.changes, content.targets - in_held_plan)
-    return dict.fromkeys(need_safe_plan, "it is held, and needs a change that must be merged first")
+    return dict.fromkeys(need_safe_plan, "it needs approval, and depends on a change that must be merged first")
 
 
 def _skip_mixed_writes(
@@ -200,10 +200,14 @@ def _skip_mixed_writes(
     unproposable = _add_inseparable(content, agnostic)
     ordinary = content.written_targets - unproposable
     dependent = unproposable.intersection(find_dependents(content.changes, ordinary))
-    reasons = dict.fromkeys(dependent, "it is branch-agnostic, and needs a change that must be merged first")
+    reasons = dict.fromkeys(
+        dependent, "it is branch-agnostic (shared by all branches), and depends on a change that must be merged first"
+    )
     can_any_go_now = bool(unproposable - dependent)
     if can_any_go_now:
-        reasons |= dict.fromkeys(ordinary & in_held_plan, "it waits until the branch-agnostic changes are decided")
+        reasons |= dict.fromkeys(
+            ordinary & in_held_plan, "it waits until the branch-agnostic changes are approved or rejected"
+        )
     return reasons
 
 

@@ -124,7 +124,7 @@ async def _find_evidence(
     if last is None:
         return None
     if count := _count_older(earlier, times):
-        return f"the update time of {format_count(count, 'object')} went back"
+        return f"the update time of {format_count(count, 'object')} went backwards"
 
     are_undone = []
     for node_id, field, old_value in await past.list_replaced_values(last.position):
@@ -134,7 +134,7 @@ async def _find_evidence(
             has_old_time = time is not None and time == earlier.get(node.kind, {}).get(node_id)
             are_undone.append(has_old_time and same_bytes(node.values[field], old_value))
     # If only some updates seem undone, Infrahub has treated their new values as equal to the old values.
-    return "the last updates have left no trace" if are_undone and all(are_undone) else None
+    return "the most recently synced updates are missing" if are_undone and all(are_undone) else None
 
 
 def _count_older(earlier: UpdateTimes, current: UpdateTimes) -> int:

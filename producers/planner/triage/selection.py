@@ -108,7 +108,9 @@ class Selection:
         for change in content.changes:
             is_selected = change.target in selected or change.target in cascaded
             if not is_selected and change.claim and self._context.claims.is_release(change.claim):
-                descriptions[change.target] = f"the release of {change.kind} {change.target}, which is not selected"
+                descriptions[change.target] = (
+                    f"the release of ownership of {change.kind} {change.target}, which is not selected"
+                )
         for delete in deletes:
             if delete.target not in selected:
                 name = format_object(delete.kind, delete.identity)

@@ -117,7 +117,7 @@ def _judge_cascades(computed: ComputedPlan, parts: Sequence[PlanPart]) -> dict[s
 def _judge_line(line: CoverageLine, holds: Sequence[Hold]) -> _Verdict:
     """Return the verdict on a line of a plan that has these ``holds``."""
     if line.action == "none":
-        return "unchanged", line.reason or "its row and its node agree"
+        return "unchanged", line.reason or "the source and Infrahub agree"
     if line.action == "skip":
         if line.problem or line.blocker:
             return "problem", line.reason or ""
@@ -136,7 +136,7 @@ def _judge_line(line: CoverageLine, holds: Sequence[Hold]) -> _Verdict:
 
 def _describe_change(line: CoverageLine) -> _Verdict:
     if line.action == "create":
-        return "create", "no node matches its row"
+        return "create", "no object in Infrahub matches its row"
     if line.action == "update":
         return "update", f"its row differs in {', '.join(sorted(line.differences))}"
     return "delete", "the source no longer has it"

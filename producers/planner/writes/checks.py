@@ -181,8 +181,8 @@ def warn_about_kind_order(mapping: CompiledMapping) -> list[str]:
             later_peers = [kind for kind in peer_kinds if kind in later_kinds]
             if later_peers and not mapped.kind.relationships[field].optional:
                 warnings.append(
-                    f"order puts {name} before {later_peers[-1]}, so a new {name} fails if its {field} is new too. "
-                    "Swap the two kinds, or remove order"
+                    f"'order' puts {name} before {later_peers[-1]}, so a new {name} fails if its {field} is new too. "
+                    "Swap the two kinds, or remove 'order'"
                 )
     return warnings
 

@@ -73,7 +73,11 @@ def check_templated_creates(
         return False
     duplicates = _list_duplicate_components(creates, drafts)
     for draft in duplicates:
-        problems.skip(draft.record, "a template may create it, so it waits for a second pass", disposition="held")
+        problems.skip(
+            draft.record,
+            "Infrahub may create it from a template, so it waits for a second pass of the sync",
+            disposition="held",
+        )
     # A create cannot send a null peer, so the object gets the template's peer, which the next pass removes.
     return bool(duplicates) or any(map(_has_null_peer, creates))
 

@@ -134,7 +134,9 @@ class _YamlReader:
         if not documents:
             raise build_file_error(self._name, "it is empty", "export it again")
         if len(documents) > 1:
-            raise build_file_error(self._name, "it has several documents", "make them one list, or give each a file")
+            raise build_file_error(
+                self._name, "it has several documents", "merge the documents into one list, or put each in its own file"
+            )
         return documents[0]
 
     def _read_value(self, event: Any, depth: int) -> Any:
@@ -143,7 +145,7 @@ class _YamlReader:
         if depth > _MAX_DEPTH:
             raise self._build_error(event, "too many levels of nesting")
         if event.tag and event.tag not in _TEXT_TAGS | _OTHER_TAGS:
-            raise self._build_error(event, "a tag that is not plain data")
+            raise self._build_error(event, "an unsupported YAML tag")
 
         size_before = self._size
         self._size += 1

@@ -27,7 +27,7 @@ from producers.sources.files.directory import build_file_error
 
 Row = Mapping[str, Any]
 
-NO_ANSWER_ADVICE = "export it again when a host answers"
+NO_ANSWER_ADVICE = "export it again when at least one host returns data"
 
 
 def find_rows(content: Any, path: Path, mapped: Set[str]) -> list[Row]:
