@@ -3,9 +3,9 @@
 A destination's policy includes its approval rules, its limits and the precedence of sources. The policy also says
 whether changes must go through a Proposed Change.
 
-The policy in the ledger can differ from the local settings. The ledger's policy applies if a worker recorded it, or if
-another process will apply the plan. Otherwise, the local settings apply, because this process will record them before
-the run starts.
+The policy is recorded in the ledger, and can differ from this process's settings. The recorded policy applies if it
+came from a worker's settings, or if another process will apply the plan. Otherwise, this process's settings apply,
+because this process will record them as the new policy before the run starts.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Settings of an installation, read from the environment and ``apply-ledger.toml``.
 
-The settings declare the allowed destinations, the location of the ledger and the sync schedules. The data to read is
-described separately, in each sync's configuration file.
+The settings declare the allowed destinations, the location of the ledger and the sync schedules. Each sync also has its
+own configuration file, which says what data to read.
 """
 
 from __future__ import annotations

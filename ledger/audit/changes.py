@@ -2,10 +2,10 @@
 
 Each row says what was written, by whom, why, and with whose approval.
 
-A write on a branch counts for the default branch from the time of the merge. For example, a run changes the serial
-number of ``sw1`` on a branch on Monday, and the branch is merged on Tuesday. The default branch then has one change,
-whose ``written_at`` is Monday and whose ``time`` is Tuesday. The change appears in Tuesday's report, because a period
-covers consecutive events in one branch's log. Monday's report stays the same after the merge.
+A change that was made on another branch appears in the default branch's history at the time of the merge. For example,
+a run changes the serial number of ``sw1`` on a branch on Monday, and the branch is merged on Tuesday. The default
+branch then has one change, whose ``written_at`` is Monday and whose ``time`` is Tuesday. The change appears in
+Tuesday's report, and Monday's report stays the same.
 """
 
 from __future__ import annotations

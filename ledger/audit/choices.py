@@ -7,9 +7,9 @@ records these events::
     15  operation.applied   The scheduler writes B. Its plan marks the serial as chosen.
     31  operation.applied   The scheduler writes C, because NetBox now owns the serial.
 
-Only event 15 is attributed to Grace, because she chose B and not C. The ownership records cannot distinguish the two
-writes, because her decision in favour of NetBox also applies to NetBox's later values. This module therefore reads the
-plan to learn whether a value was chosen, and reads the log to learn who chose it.
+Only event 15 is attributed to Grace, because she chose B and not C. The ownership records show only that NetBox won the
+conflict, which is true for both writes. This module therefore reads the plan to learn whether a value was chosen, and
+reads the log to learn who chose it.
 """
 
 from __future__ import annotations

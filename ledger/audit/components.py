@@ -5,8 +5,9 @@ up to event 40, and to ``sw2`` from event 40. The move therefore appears in the 
 ``m1`` move with the module. A deleted component remains in the history of its last parent.
 
 The log records which relationships point from a component to its parent. The search therefore needs no schema, and also
-works on an export of the ledger. Versions up to 0.5.0 did not record these relationships. Until a newer run records
-them, the relationships in an object's key are assumed to point to its parents.
+works on an export of the ledger. Versions up to 0.5.0 did not record these relationships. Until a newer version records
+them, the parent is inferred from an object's key. For example, if a port is identified by its device and its name, the
+device is taken to be the parent.
 """
 
 from __future__ import annotations

@@ -15,8 +15,8 @@ The baselines on the two sides of a link can disagree, so step 2 replays the lin
 written. Suppose that one run gave ``ams`` the devices ``sw1`` and ``sw2``, and a later run set the ``site`` of ``sw2``
 to ``fra``. Only ``sw1`` is then expected in ``ams``.
 
-Plans from other tools contain no ownership data, so they leave the baselines of links incomplete. ``_UnclaimedWrites``
-corrects these links during step 2.
+A plan that was created by another tool contains no ownership data. When such a plan writes a link, the link may be
+missing from the baselines. ``_UnclaimedWrites`` fills these gaps during step 2.
 
 In this module, ``node`` is the ledger's record of an object, and ``observed`` is the same object as read from Infrahub.
 """

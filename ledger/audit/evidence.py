@@ -1,11 +1,11 @@
-"""Determine the time up to which a history is known to be complete (ADR 0054).
+"""Determine the latest time that an event log is proven to cover (ADR 0054).
 
 Suppose that the last event in an exported log is from 20 December, and the log was signed on 29 December. The signature
 proves that nothing was recorded in those nine days, so the history is complete up to 29 December. Nothing is known
 about January.
 
-Without a trusted signature, the evidence ends on 20 December. The export date in the manifest proves nothing, because
-anybody can edit it.
+Without a trusted signature, the history is known to be complete only up to 20 December. The date in the export's
+``manifest.json`` proves nothing, because anybody can edit it.
 """
 
 from __future__ import annotations

@@ -11,12 +11,13 @@ update was applied. The events on the left produce the messages on the right::
     9  write.observed      the operation: applied, revision 9
                            the run: 1 applied, revision 9
 
-Messages are built from the ledger's history tables, which keep only the corrected outcome. If event 9 already exists
-when the feed reads event 7, both events produce revision 9, with the same message ids.
+Messages are built from the ledger's history tables, which keep only the corrected outcome. The feed may lag behind, and
+read event 7 when event 9 already exists. Event 7 then produces the corrected message, with revision 9. Event 9 repeats
+that message with the same message id.
 
-Each branch has its own messages. When a branch is merged, its applied operations are published again for the default
-branch. So are its operations with an unknown outcome. The repeated messages keep their subjects, so a consumer that
-stores one message per subject counts each operation only once.
+Each branch has its own messages. When a branch is merged, its operations are published again for the default branch if
+their outcome is "applied" or "unknown". The repeated messages keep their subjects, so a consumer that stores one
+message per subject counts each operation only once.
 """
 
 from __future__ import annotations

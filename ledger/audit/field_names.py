@@ -1,4 +1,4 @@
-"""Find the current name of a field that was renamed in the schema after it was written.
+"""Translate the field names in old events to the current names, after fields have been renamed in the schema.
 
 The ledger stores each write under the name that the field had at the time. For example, event 5 writes the field
 ``note``, and event 9 records that ``note`` was renamed to ``community``. From event 9 on, the written value is shown

@@ -3,7 +3,7 @@
 The command line, the Python API, the HTTP API and the dashboard all use the models in this module.
 
 The data comes from the ledger, not from Infrahub. A manual edit in Infrahub therefore appears only if a person has
-chosen to keep the edit, or if the same change was made in the source.
+chosen to keep the edit, or if a sync later found the same value in the source.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Find the changes to an object's links that were made by writing to the linked object (ADR 0054).
+"""Find the changes to an object's links that were side effects of writing another object (ADR 0054).
 
 For example, a run moves one end of cable ``patch-77`` from ``sw1`` to ``sw3``. The run writes only the cable, but the
 ``cable`` field of two ports changes as well::

@@ -1,4 +1,4 @@
-"""The fields that identify an object in a report, such as the list of conflicts or of manual edits."""
+"""Define the fields that identify an object in a report, such as the list of conflicts."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Tolerant parsing of stored JSON, which may have been tampered with."""
+"""Parse stored JSON defensively, because the data may have been tampered with."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The plans and the writes that were refused in a period, for the audit report."""
+"""List the plans and the writes that were refused in a period, for the audit report."""
 
 from __future__ import annotations
 

@@ -1,15 +1,16 @@
 """Render the audit report as one printable HTML file.
 
-The report contains a summary, the exceptions that an auditor should examine, the rules in force and the selected
+The report contains a summary, the irregularities that an auditor should examine, the rules in force and the selected
 changes.
 
 The summary comes first in the report, but is computed from the changes. The changes are therefore read once, and
 buffered in a temporary file until the summary is complete. As a result, the summary always agrees with the list, and
 memory use does not grow with the number of changes.
 
-The report confirms that a plan was not approved by the person who committed it. The approver may, however, have the
-same name as the person who edited the data in the source. The report lists such an approval as an exception. The writer
-still accepts the approval, because the source has separate user accounts and its change log cannot be verified.
+The report confirms that a plan was not approved by the person who committed it. The report also flags a possible
+self-approval: the approver has the same name as the person who edited the data in the source, such as NetBox. The
+writer accepts such an approval, because the matching name is not proof. The source has its own user accounts, and its
+change log cannot be verified.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ A state contains only the values that were written through this ledger. It is no
 If a field was renamed in the schema, it appears under the name that it had at the requested point. A comparison uses
 the field names from the later point.
 
-Links are tracked by node id, so a linked object also appears under the name that it had at the requested point. A link
-can be written from either of its two objects, and the state reflects the writes from both sides.
+A linked object also appears under the name that it had at the requested point. A link can be written from either side,
+such as a device's ``site`` or the site's ``devices``. The state includes the writes from both sides.
 """
 
 from __future__ import annotations

@@ -6,14 +6,14 @@ can also save a head in a file, called a *receipt*, for the next process to chec
 Suppose that a worker appends event 120, and the database then fails over to a standby whose log ends at event 105. The
 standby's log looks intact, but the worker cannot find the remembered hash of event 120. This check works even if new
 events have since reused the missing numbers. The worker records the loss in the database, which stops the other workers
-too. Once a person accepts the loss, the missing head is *abandoned* and no longer stops the workers.
+too. Once a person runs ``accept-loss``, the missing head is marked as *abandoned*, and the workers continue.
 
 If a remembered head is still in the log, the hash chain guarantees that all earlier events are there too. After a
-successful check, the process therefore replaces the checked heads with the current head.
+successful check, the process therefore only needs to remember the log's current head.
 
-A file can also be left over from a different ledger, such as a trial installation. The head in such a file is
-*foreign*. A process that finds a foreign head stops, because the real database may have been replaced by an empty one.
-The process does not record a loss in the database, so other workers are not affected.
+A saved head is *foreign* if it belongs to a different ledger. The head's file may just be left over from a trial
+installation, but it is also possible that the real database was replaced by an empty one. A process that finds a
+foreign head therefore stops. The process does not record a loss in the database, so other workers are not affected.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 ``init`` does not map a column with such a name, and ``plan`` warns about such names. The values of these fields are
 masked.
 
-For two names, the value must be inspected too. A ``community`` is a password in SNMP but not in BGP. ``enable`` is a
-password in Oxidized but a flag elsewhere.
+The names ``community`` and ``enable`` are ambiguous, so their values are inspected too. A ``community`` is a password
+in SNMP but not in BGP. ``enable`` is a password in Oxidized but a flag elsewhere.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 Tracing is active only inside an :func:`export_spans` block. Without that block, OpenTelemetry is not even imported.
 Span attributes hold only ids, kinds and numbers, so they cannot leak a secret (G12). The trace context is passed on as
-a W3C ``traceparent`` value, both in a plan's commit and in each request to Infrahub.
+a W3C ``traceparent`` value, both in the message that commits a plan and in each request to Infrahub.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ A plan's content is stored under its checksum, so runs with identical plans shar
 the plan's metadata, is stored separately for each run. Plan files are read line by line, and each line includes its
 trailing newline.
 
-Some events contain only the SHA-256 digest of additional data. This module also stores that data, which is called the
-event's *detail*.
+This module also stores event *details*, such as the text of an error message. The event itself contains only the
+SHA-256 digest of its detail.
 """
 
 from __future__ import annotations

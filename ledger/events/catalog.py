@@ -3,8 +3,8 @@
 A body is stored as canonical JSON, and exactly those bytes are hashed. A body never depends on the time at which it is
 appended, so a retry produces the same bytes.
 
-A new key in a body must be optional, and must be omitted while its value is empty. For any other change, add a new
-version of the body here, and make :mod:`ledger.projections.page` read both versions.
+If you add a key to a body, make the key optional, and omit it from the JSON when its value is empty. To change a body
+in any other way, add a new version of the body here, and make :mod:`ledger.projections.page` read both versions.
 
 To add a kind, follow "Add an event kind" in ``docs/development/architecture.md``.
 """

@@ -8,13 +8,14 @@ an object as follows:
 - It refuses the delete if an object outside the cascade has a mandatory link to an object in the cascade.
 - It silently removes optional links to the deleted objects.
 
-Infrahub does not delete generator instances, which record that an Infrahub generator has run for an object.
-apply-ledger deletes these records itself, and counts them as part of the cascade.
+When an Infrahub generator runs for an object, Infrahub stores a record called a *generator instance*. Deleting the
+object does not remove its generator instances. apply-ledger deletes these records itself, and counts them as part of
+the cascade.
 
 A link usually has two *ends*, such as a device's ``rack`` field and the rack's ``devices`` field. The device depends on
 the rack: if the rack is deleted, the device loses a value. The rack does not depend on the device, because ``devices``
-only lists the devices that point to the rack. An end such as ``rack`` is called a *dependency* in the code, and a
-*reference* in messages.
+only lists the devices that point to the rack. The field on the dependent object, here ``rack``, is called a
+*dependency* in the code and a *reference* in messages.
 """
 
 from __future__ import annotations

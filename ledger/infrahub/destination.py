@@ -1,14 +1,14 @@
 """Connect to Infrahub for one run, and write the operations of the plan.
 
 ``InfrahubWriteSurface`` validates each operation, looks up the ids of the linked objects and sends one mutation.
-:mod:`ledger.infrahub.responses` then decides whether the response confirms the write. Only a delete can need additional
-mutations, which remove the records that Infrahub's generators keep about the deleted objects.
+:mod:`ledger.infrahub.responses` then decides whether the response confirms the write. A delete may need extra mutations
+to remove the records that Infrahub's generators keep about the deleted objects.
 
-Most creates and updates are sent as an upsert, which is safe to repeat. However, an upsert cannot find an existing
-object that has no key, or whose only key is a uniqueness constraint. Such an object is created with ``<Kind>Create``,
-and apply-ledger chooses its id. This *client id* is derived from the destination, the run and the operation, so every
-attempt uses the same id. If an earlier attempt succeeded, the server reports that the id is in use. This module then
-reads the object back to confirm that it exists exactly once.
+Most creates and updates are sent as an upsert, which is safe to repeat. However, a repeated upsert cannot find the
+object from the first attempt if the object has no key, or if its only key is a uniqueness constraint. Such an object is
+created with ``<Kind>Create``, and apply-ledger chooses its id. This *client id* is derived from the destination, the
+run and the operation, so every attempt uses the same id. If an earlier attempt succeeded, the server reports that the
+id is in use. This module then reads the object back to confirm that it exists exactly once.
 
 Two attempts that overlap in time would create two objects with the same id. This module therefore never resends a
 write. Retries are left to the caller, which first gives Infrahub time to finish the earlier attempt (the settle

@@ -1,7 +1,8 @@
 """Update a cached listing of objects by reading only the most recently changed objects (ADR 0034).
 
-A *listing* maps the id of every object of a kind to the object's update time. To update a listing, we read the newest
-objects until the response ends with several unchanged objects. Those unchanged objects are the *overlap*.
+A *listing* maps the id of every object of a kind to the object's update time. To update a listing, we read objects in
+order of update time, newest first. We stop once the last few objects match the cache. Those unchanged objects are the
+*overlap*.
 
 Suppose that the cached listing is ``{A: 1, B: 2, C: 3, D: 4}``, and that the overlap must be two objects long. The
 table shows three possible responses, each with the server's total count of objects:

@@ -4,9 +4,9 @@ The reader either yields every object that exists throughout the read, or raises
 that are created or deleted during the read may or may not be included. :mod:`ledger.infrahub.paging` explains the
 algorithm.
 
-Lists of linked objects, such as a device's tags, are not paginated: the server returns the whole list. Checking the
-length of such a list against the server's count costs one database query per object. The length is therefore checked
-only for the lists that a plan changes, in the request that reads their ``is_protected`` flags.
+Lists of linked objects, such as a device's tags, are not paginated: the server returns the whole list. To detect a
+truncated list, the reader can ask the server to count the links, but that costs one database query per object. The
+reader therefore checks only the lists that a plan changes.
 """
 
 from __future__ import annotations

@@ -6,9 +6,10 @@ revision.
 
 Some changes do not produce a new update time, and need special handling:
 
-- A merge gives the merged objects the time at which the merge began, and a rebase brings in objects with old times. To
-  detect merges and rebases, a revision includes the state of the branches.
-- If a link was added on a non-default branch, removing the link on that branch records no time. On such a branch, a
+- After a merge, the update time of the merged objects is the time at which the merge began. After a rebase, the branch
+  contains changed objects with old update times. To detect merges and rebases, a revision includes the state of the
+  branches.
+- If a link is added and later removed on a non-default branch, the removal changes no update time. On such a branch, a
   revision therefore includes the number of links.
 - On the default branch, creating a device does not change the update time of the device's site. Code that reads a
   relationship must therefore also track the revisions of the linked kinds.

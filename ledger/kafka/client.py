@@ -1,8 +1,8 @@
 """Open and close connections to Kafka.
 
-Every call has a deadline, because aiokafka would wait for ever for unreachable brokers. A client is also discarded
-after any error. The reason is that a failed send leaves a gap in a producer's sequence numbers, after which the brokers
-reject that producer.
+Every call has a deadline, because aiokafka would wait for ever for unreachable brokers. A client is discarded after any
+error. The reason is that a failed send leaves a gap in a producer's sequence numbers, after which the brokers reject
+that producer.
 
 Messages that a discarded client had queued may or may not arrive. The caller therefore sends them again, and readers
 ignore the duplicates (G7).

@@ -9,8 +9,8 @@ cascade, which means that Infrahub also removes dependent objects. A delete is e
 an exempt kind. The plan lists the removed objects, and the writer checks that list against Infrahub.
 
 The limit ``max_deletes`` applies even with ``require_approval = "never"``. With ``max_deletes = 100``, a plan may
-delete 100 switches without approval. Including cascades, such as the ports of those switches, the plan may remove 50
-times as many objects, or 5,000 in total.
+delete 100 switches without approval. A second limit, 50 times higher, also counts dependent objects such as the ports
+of those switches. In this example, the plan may remove 5,000 objects in total.
 
 This module also finds writes to branch-agnostic data, which Infrahub shares between all branches. Such a write cannot
 be reviewed in a Proposed Change. If Proposed Changes are required, a person must approve the write instead.

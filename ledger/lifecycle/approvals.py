@@ -3,8 +3,8 @@
 A request starts in the state ``waiting``, and then moves to one of three states:
 
 - The state is ``approved`` if a person approves the plan. The writer then checks the plan again, and the field
-  ``admission`` shows the result. If the checks pass, the run starts. Otherwise the approval remains valid, and the run
-  can be resumed later.
+  ``admission`` shows the result. If the checks pass, the run starts. If they fail, the run does not start, but it can
+  be resumed later without a new approval.
 - The state is ``rejected`` if a person rejects the plan. If a person later cancels the rejection, the state becomes
   ``lifted``. If the source no longer asks for any of the rejected changes, the state becomes ``withdrawn``.
 - The state is ``superseded`` if a later run replaces the request. An approved request can be superseded too.

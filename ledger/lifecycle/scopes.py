@@ -3,7 +3,7 @@
 Suppose that the source ``racks`` has the scope ``["LocationRack"]``:
 
 - The source may create a rack and assign the rack to a site, because the site is a field of the rack.
-- The source may not add devices to a rack, because doing so sets the location of each device.
+- The source may not add devices to a rack, because that changes the devices, which are outside the scope.
 - The source may not delete a rack if the delete would also remove objects outside the scope.
 - The source may not claim ownership of a device, even if the plan writes nothing to the device.
 

@@ -1,15 +1,16 @@
-"""Track which Infrahub server an event log describes, and count the server's replacements and restores (ADR 0047).
+"""Track which Infrahub server an event log describes, and how often the server was replaced or restored (ADR 0047).
 
 A *server change* means that a different server answers at the same address, or that the server was restored from a
 backup. Suppose that the log records server A, then a restore of server A, and then server B. The log now contains two
-server changes. Each plan records how many server changes were known during planning. In this example, the writer
-refuses a plan that records fewer than two.
+server changes. Each plan records how many server changes were known during planning. A plan that records fewer than two
+was created before server B appeared, so the writer refuses the plan.
 
-Server B is *unaccepted* until a plan for server B is approved or starts to run. If server A answers again in the
-meantime, the address is assumed to have pointed to server B by mistake. The second server change then no longer counts.
+The change to server B is provisional (*unaccepted*) until a plan for server B is approved or starts to run. If server A
+answers again in the meantime, the address is assumed to have pointed to server B by mistake. The second server change
+then no longer counts.
 
 The ledger itself can lose events, for example in a database failover. The log then no longer matches the server. Once
-an operator accepts the loss, the loss also counts as a server change (ADR 0053).
+an operator runs ``accept-loss``, the loss also counts as a server change (ADR 0053).
 """
 
 from __future__ import annotations

@@ -4,21 +4,21 @@ Suppose that an approver rejects a change from the source ``cmdb``. Later, ``cmd
 then ``netbox`` is transferred to ``netbox-prod``. The rejection now applies to all three source names, because a sync
 may still run under an old name.
 
-The last source in the chain, ``netbox-prod``, is called the *successor*. The rejection ends when the successor stops
-asking for the change. The older sources cannot end the rejection in this way. If a new source reuses the name ``cmdb``
-later, the earlier transfers do not apply to the new source's changes.
+The last source in the chain, ``netbox-prod``, is called the *successor*. The rejection ends when the successor's data
+no longer contains the rejected change. A sync under an older name cannot end the rejection in this way. If a new source
+later reuses the name ``cmdb``, its changes are not affected by the earlier transfers.
 
 A transfer moves the following records to the receiving source:
 
 - the values that the old source supplies (claims), and the values that it has given up (released values)
 - the last synced values, which are used to detect manual edits (baselines)
 - the waiting times before objects are deleted (grace periods)
-- the list of objects whose row ids were not found in the source (missed nodes)
+- the objects that came from rows whose ids have disappeared from the source (missed nodes)
 
 Caches do not move, so the first sync after a transfer reads all data again. The ledger's record of the source's
-settings does not move either. The first sync therefore cannot confirm that the settings are unchanged, and its deletes
-wait for approval. The operator must update the source's name in precedence rules, scopes and API tokens. The history
-still shows each write under its original source name.
+settings does not move either. The first sync therefore cannot rule out that objects are missing only because the
+settings changed, so its deletes wait for approval. The operator must update the source's name in precedence rules,
+scopes and API tokens. The history still shows each write under its original source name.
 
 A transfer is refused while a plan is waiting for approval or has an open Proposed Change. Such a plan assigns ownership
 to the old source name, and a committed plan cannot be modified (G1).

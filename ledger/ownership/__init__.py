@@ -9,5 +9,5 @@ Start with ``rules``, which has a worked example and defines the terms. It build
 - ``unconfirmed`` reports the values that no source supplies any more.
 - ``precedence`` validates and expands the setting that ranks the sources.
 - ``field_history`` and ``link_ends`` track the renames and relationships in Infrahub's schema.
-- ``former_values`` finds the values that a source's row has supplied for a different object in the past.
+- ``former_values`` detects a row that gives an object the values of an earlier object, such as a replaced switch.
 """

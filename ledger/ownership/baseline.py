@@ -1,17 +1,17 @@
 """Track the value that each field is expected to have in Infrahub, called its *baseline* (ADR 0048).
 
-The baseline is the last value that apply-ledger wrote, or that already matched the source. Any other value in Infrahub
-is a *manual edit*.
+The baseline is the last value that apply-ledger wrote to Infrahub, or found to be correct there already. Any other
+value in Infrahub is a *manual edit*.
 
 The ledger already records the values that each source supplies (the source's *claims*). The baseline usually equals the
-claim of the source that owns the field, so only the exceptions are stored. For example:
+owner's claimed value, so a baseline is stored only when the two differ. For example:
 
-- A run clears the site of sw1 to prepare for a delete, and then fails. The source still claims the site, but the
-  baseline is null.
+- A run clears the ``site`` of sw1 so that the old site can be deleted, and then fails. The source still claims a site
+  for sw1, but the baseline is null.
 - The source that supplied the serial number ``A`` gives up the field, and a source that claims ``B`` becomes the owner.
   The baseline remains ``A`` until the new owner writes ``B``.
 
-``ObjectOwnership.get_baseline`` combines the claimed values with the stored exceptions.
+``ObjectOwnership.get_baseline`` combines the claimed values with the stored baselines.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ NetBox has ``B``, and Ada chooses ``B``. The table shows what can happen in late
 
 ========================================  ========================================================================
 NetBox repeats ``B``                      ``B`` is written, and NetBox owns the field.
-The sheet repeats ``A``                   ``A`` is overruled, even if a source briefly omitted its value.
+The sheet repeats ``A``                   ``A`` stays overruled, even after a sync in which a value was missing.
 The sheet changes to ``C``                Ada has not seen that value, so the conflict is open again.
 NetBox changes to ``C`` before the write  Ada's choice no longer applies.
 NetBox changes to ``C`` after the write   ``C`` is written because NetBox is the owner, and ``A`` stays overruled.

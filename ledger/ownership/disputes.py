@@ -1,8 +1,9 @@
 """Record a person's choice between the conflicting values of a field.
 
 For example, Ada sees that a spreadsheet has the serial number ``A`` and NetBox has ``B``, and she chooses NetBox. A run
-may have changed either value while she was deciding, so callers check :func:`has_same_dispute` before they call
-:func:`record_choice`. The module ``choices`` describes how the recorded choice affects later syncs.
+may have changed either value while she was deciding. Before calling :func:`record_choice`, use :func:`has_same_dispute`
+to check that the values are still the ones that she saw. The module ``choices`` describes how the recorded choice
+affects later syncs.
 """
 
 from __future__ import annotations

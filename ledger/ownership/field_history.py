@@ -1,18 +1,20 @@
 """Track the names that kinds and fields have had, so that ownership survives a rename in the schema.
 
 The ledger records the values that each source supplies (the source's *claims*) by field name. Infrahub also gives each
-field an id, which a rename does not change. Before a run starts, the writer appends a ``schema.recorded`` event for
-each of the run's kinds whose fields have changed. When that event is processed, the fields are renamed in all stored
-claims. Until then, readers use the current schema to translate the names as they load the claims.
+field an id, which a rename does not change. Before a run starts, the writer checks the schema of each kind that the run
+uses. If a kind's fields have changed, the writer appends a ``schema.recorded`` event. When that event is processed, the
+fields are renamed in all stored claims. Until then, old names are translated to the current names whenever claims are
+loaded.
 
-Claims are renamed only when the schema changes on the default branch. An event from any other branch adds new fields,
-but keeps the names of existing fields. Claims therefore use the same names on all branches, and can be inherited and
-merged.
+Claims are renamed only when the schema changes on the default branch. On other branches, new fields are recorded, but
+renames are not applied to the claims. Claims therefore use the same field names on all branches, so a branch can
+inherit claims and merge them back.
 
 A renamed kind is tracked in the same way, by the kind's id.
 
-The settings for scopes, precedence and approval rules are not renamed automatically, because the operator's settings
-file would then differ from the rules in force. An outdated name in those settings causes the plan to be refused.
+Kinds and fields are also named in the settings for scopes, precedence and approval rules. Those names are not updated
+automatically, because the rules in force would then differ from the operator's settings file. An outdated name in those
+settings causes the plan to be refused.
 """
 
 from __future__ import annotations

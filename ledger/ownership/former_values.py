@@ -1,13 +1,13 @@
-"""Find the values that a source's row has supplied for a different object in the past (ADR 0027).
+"""Detect a row that gives an object the same values that the row gave an earlier object (ADR 0027).
 
 This applies to ``update_only`` rows, which add values to existing objects but never create objects.
 
 For example, a spreadsheet's row ``sw1`` is about to give the serial number F1 to a new switch. If the row supplied the
 same number for an earlier switch with that name, the row is probably out of date.
 
-If the earlier value was written to Infrahub, the value is in the ownership history. However, the change may still be
-waiting, may have been rejected or withdrawn, or may belong to a failed run. The value then exists only in a stored
-plan, where :class:`PlanSearch` finds it.
+If the earlier value was written to Infrahub, the value is in the ownership history. The value may also never have been
+written, because its change is still waiting, was rejected or withdrawn, or was part of a failed run.
+:class:`PlanSearch` finds such values in the stored plans.
 """
 
 from __future__ import annotations

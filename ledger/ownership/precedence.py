@@ -4,7 +4,8 @@ An entry in the setting may name an Infrahub generic (a base type of several kin
 However, ownership is recorded only for concrete kinds, and only on the side of a relationship that links to a single
 object. An entry for ``LocationSite.devices`` is therefore translated to ``DcimDevice.site``.
 
-Both sides of a one-to-one link must have the same owner, so the most specific entry for either side applies to both.
+Both sides of a one-to-one link must have the same owner. If different entries cover the two sides, the more specific
+entry applies to both.
 """
 
 from __future__ import annotations

@@ -2,12 +2,13 @@
 
 For example, a spreadsheet has given sw1 the serial number ``A`` and the tag ``leased``. Both fields are then removed
 from the spreadsheet's mapping. The spreadsheet no longer owns the fields, so another source may write any serial
-number. However, no source has said that the values are wrong, so the ledger remembers both as released. This protects
-them from being erased: an empty cell clears a released value only if the cell's source once supplied that value.
+number. However, no source has said that the values are wrong, so the ledger remembers both as released. If NetBox has
+an empty serial number for sw1, ``A`` is therefore not erased. Only a source that once supplied ``A`` can clear it with
+an empty value.
 
-A released value is forgotten when it is no longer the field's expected value in Infrahub (see ``baseline``), or when
-its source supplies the field again. Released values are stored as a ``Claim`` in which only ``values``, ``links`` and
-``peers`` are set.
+The ledger forgets the released value ``A`` once it expects a different value in Infrahub (see ``baseline``), or once
+the spreadsheet supplies the field again. Released values are stored as a ``Claim`` in which only ``values``, ``links``
+and ``peers`` are set.
 """
 
 from __future__ import annotations

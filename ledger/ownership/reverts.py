@@ -1,8 +1,9 @@
 """Restore an object's ownership when a run is reverted.
 
 For example, a NetBox run took over the serial number of ``sw1`` from a spreadsheet. The revert writes the old value
-back, but the revert also runs on behalf of NetBox, so NetBox would remain the owner. The revert's plan therefore
-records the earlier owners in a ``Restoration``, and :func:`restore_owners` returns the field to the spreadsheet.
+back. That write alone would leave NetBox as the owner, because the revert runs under NetBox's source name. The revert's
+plan therefore records the earlier owners in a ``Restoration``, and :func:`restore_owners` returns the field to the
+spreadsheet.
 
 All functions modify their ``owned`` argument in place.
 """

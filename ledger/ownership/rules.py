@@ -1,4 +1,4 @@
-"""Decide which source owns each field. The planner, the writer and the projections share these rules.
+"""Decide which source owns each field. The planner, the writer and the summary tables share these rules.
 
 For example, a spreadsheet is the first source to supply a serial number for ``sw1``, so it owns that field:
 
@@ -14,16 +14,16 @@ owner's value, so it is not written:
 >>> device.decide_write("netbox", "serial", "B", precedence)
 WriteVerdict(may_write=False, conflict='open')
 
-Later, the column is missing from the spreadsheet. Missing data does not change values or ownership (ADR 0081), so the
-sheet still owns ``A``, but the value is now *unconfirmed*, because no source supplies it. The table shows what can
-happen next:
+Later, the column is missing from the spreadsheet. Unlike a blank cell, a missing column changes neither values nor
+ownership (ADR 0081). The sheet still owns the field, but ``A`` is now *unconfirmed*, because no source supplies that
+value. The table shows what can happen next:
 
 ============================  ==================================================================================
 NetBox repeats ``B``          Nothing changes. ``B`` is still a conflict.
 NetBox changes to ``C``       A new value replaces an unconfirmed value. NetBox writes ``C`` and owns the field.
-NetBox has a blank            NetBox retracts ``B``, and ``A`` stays.
-The sheet has a blank         The sheet retracts ``A``, which is cleared. NetBox's next sync writes ``B``.
-The sheet releases the field  ``A`` stays, without an owner. NetBox's next sync writes ``B``.
+NetBox has a blank            NetBox drops its claim to ``B``, and ``A`` stays.
+The sheet has a blank         The sheet drops its claim, so ``A`` is cleared. NetBox's next sync writes ``B``.
+The sheet gives up the field  ``A`` stays, without an owner. NetBox's next sync writes ``B``.
 ============================  ==================================================================================
 
 This package uses the following terms. ``docs/concepts/several-sources.md`` describes the rules for users.
@@ -34,7 +34,7 @@ claimant     A source that syncs the object itself. A source that only adds valu
              to the object is not a claimant.
 owner        The source whose value a field should have. Only attributes and cardinality-one relationships have an
              owner. The value of such a relationship is a node id.
-conflict     A stated value that differs from the owner's value. Conflicts are derived from claims, not stored.
+conflict     A source's current value that differs from the owner's value. Conflicts are computed, not stored.
 choice       A person's decision on a conflict. The precedence in the settings takes priority over a choice.
 stated       Present in the source's latest data. If the row or cell is missing, the value stays in the claim and
              is *unstated*.
@@ -45,9 +45,10 @@ baseline     The last value that apply-ledger wrote, or that already matched the
              destination is a manual edit.
 ===========  =====================================================================================================
 
-Blank text does not count as a value. However, the log can contain claims on blank text. They are kept when the log is
-read, because replaying the log must always give the same result. Code that makes a decision therefore calls
-``without_blanks`` first. The next plan that claims the object removes the blanks permanently.
+A blank string does not count as a value, but claims in the event log can still contain blank strings. These blanks are
+kept when the log is read, because replaying the log must always give the same result. Call ``without_blanks`` before
+making any decision about ownership. The blanks are removed permanently by the next plan that records a claim for the
+object.
 """
 
 from __future__ import annotations

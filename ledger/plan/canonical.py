@@ -3,9 +3,9 @@
 Checksums and ids are hashes, so the same value must always produce the same bytes. Canonical JSON is UTF-8 with sorted
 keys. It has no byte order mark and no whitespace between tokens, and it does not escape non-ASCII characters.
 
-A value without a unique encoding is rejected, so equal bytes mean equal values. Timestamps keep their time zone. The
-nesting depth and the length of integers have fixed limits, so that every process can read the output of any other
-process.
+A value is rejected if it cannot be encoded unambiguously, so equal bytes always mean equal values. Timestamps keep
+their time zone. The nesting depth and the length of integers have fixed limits, so that every process can read the
+output of any other process.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Detect collisions: objects that are distinct in the source but would have the same key in Infrahub.
 
-Each new object is compared with the final state of every other object. The keys to compare are the kind's
-human-friendly id and its uniqueness constraints, including the constraints inherited from generics. A collision is
-reported only if it involves a new object, because an update finds its object by node id rather than by key.
+Each new object is compared with all other objects, as they will be after the plan is applied. The keys to compare are
+the kind's human-friendly id and its uniqueness constraints, including the constraints inherited from generics. A
+collision is reported only if it involves a new object, because an update finds its object by node id rather than by
+key.
 
 The parts of a key are compared in the same way as in Infrahub:
 
@@ -10,7 +11,8 @@ The parts of a key are compared in the same way as in Infrahub:
 * Relationships are compared by the kind and identity of the linked object.
 * Null counts as a value. If a create omits an attribute, the attribute's default is used, or null if there is no
   default.
-* A computed attribute is also compared by its inputs, because equal inputs give equal values.
+* If Infrahub computes an attribute from other fields, those fields are compared too, because equal inputs would give
+  equal results.
 * An object's key is not compared if it contains an unknown value or an empty relationship.
 """
 

@@ -1,12 +1,12 @@
 """Define and check the coverage report, which lists every object that the planner considered.
 
-The report is the file ``plan/coverage.jsonl``. It has one line of canonical JSON for each *resource*, which is an
-object together with the mapping entry that produced it. Unchanged and skipped objects have no operation, so only this
-report lists them. Plan reviews and the ``blame`` command read the old values of fields from the report.
+The report is the file ``plan/coverage.jsonl``. Each line is canonical JSON, and describes one *resource*: an object as
+produced by one entry of the mapping. Unchanged and skipped objects have no operation, so only this report lists them.
+Plan reviews and the ``blame`` command read the old values of fields from the report.
 
 A line is *unchanged* if its action is ``none`` and it has no conflict. Every other line is *changed*. A large inventory
-produces many unchanged lines, and no write depends on them. They are included in the file's digest, but are parsed only
-for display.
+produces many unchanged lines, and no write depends on them. These lines are therefore parsed only for display, although
+the file's checksum still covers them.
 
 The ledger stores only the changed lines. To save space, the planner can mark the line of a skipped object as
 ``unstored``. The ledger counts such lines instead of storing them.

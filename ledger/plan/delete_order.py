@@ -1,4 +1,4 @@
-"""Sort deletes for display in reviews and titles, so that the most important objects come first.
+"""Sort deletes for display to a reviewer, so that the most important objects come first.
 
 A plan that closes a site deletes the cables before the devices, and deletes the site almost last. A reviewer needs to
 see the site first::
@@ -9,13 +9,13 @@ see the site first::
     - BuiltinTag 'ams-legacy'
     - DcimCable '#1'
 
-Each delete gets a *weight*, which starts as the number of objects that the delete removes. If these objects link to
-other objects that the plan deletes earlier, the weights of those earlier deletes are added. In the example, deleting
-the site also removes the rack, and the rack links to its devices. The site is therefore heavier than the devices. A tag
-has no links to the tagged objects, so its weight stays low.
+Each delete gets a *weight*, which starts as the number of objects that the delete removes. In the example, the site
+starts at 2, because its rack is removed too. A delete also gains the weight of any linked objects that the plan deletes
+earlier. The rack links to both devices, so their weights are added to the site's weight. The site is therefore heavier
+than the devices. A tag has no links to the tagged objects, so its weight stays low.
 
-Kinds are sorted by their heaviest delete, which keeps pdu1 next to sw1. If several kinds have the same weight,
-components such as ports come last. So do objects that link only to components, such as cables.
+Deletes are grouped by kind, which keeps pdu1 next to sw1. The group with the heaviest delete comes first. In a tie,
+minor kinds come last. These are components, such as ports, and objects that link only to components, such as cables.
 
 The order is computed from the plan alone, so a review needs no connection to Infrahub.
 """

@@ -1,12 +1,12 @@
-"""Identify the records that Infrahub generates for an object, which are deleted with that object (ADR 0030).
+"""Identify the records that Infrahub generates for an object and that are deleted together with the object (ADR 0030).
 
 When Infrahub renders the configuration of device sw1, it stores the result as an *artifact* that links to sw1. It also
 adds every object that the template read to a *query group*. When Infrahub runs a generator for sw1, it stores a
 *generator instance*. No source owns these records, and Infrahub creates and removes them in the background.
 
 The *cascade* of a delete lists all objects that the delete removes. The cascade of sw1 includes its artifacts and
-generator instances, so that they appear in the review and in the ledger. Code that checks or compares cascades first
-filters them out with :func:`omit_derived`.
+generator instances, so that they appear in the review and in the ledger. These records can change at any time, so
+:func:`omit_derived` filters them out before a cascade is checked or compared.
 
 An artifact can also be deleted while its device remains, for example when the artifact's definition is deleted. In that
 case, the artifact is treated as an ordinary object.

@@ -1,4 +1,4 @@
-"""Formatting of objects and values for errors and reviews.
+"""Format objects and values for error messages and plan reviews.
 
 Plans are untrusted, so names and values are escaped and truncated, and secret values are masked (G12).
 """

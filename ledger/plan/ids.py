@@ -2,8 +2,8 @@
 
 * A *node id*, such as ``18a3…``, identifies an object in Infrahub.
 * An *operation id*, such as ``op_5e1f…``, identifies one create, update or delete.
-* A *target* identifies the whole change to one object. For an existing object, the target is the node id. A new object
-  has no node id yet, so its target is the id of the create operation.
+* A *target* identifies the object that a change applies to, whether or not the object exists yet. For an existing
+  object, the target is the node id. A new object has no node id yet, so its target is the id of the create operation.
 """
 
 from typing import NewType

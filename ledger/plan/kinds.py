@@ -1,7 +1,7 @@
 """List the kinds that a plan refers to, and update the plan's records after a kind is renamed in the schema.
 
-A record contains the kind of its own object and the kinds of the linked objects. Renaming ``LabHost`` to ``LabServer``
-therefore also changes how a host's port is identified::
+A plan names the kind of each object, and also the kinds of the objects that it links to. Renaming ``LabHost`` to
+``LabServer`` therefore also changes how a host's port is identified::
 
     {"name": "eth0", "host": {"peer_kind": "LabHost", "identity": {"name": "h1"}}}
     {"name": "eth0", "host": {"peer_kind": "LabServer", "identity": {"name": "h1"}}}

@@ -1,8 +1,8 @@
 """Record that an administrator has accepted the loss of events from a log (ADR 0053).
 
 A log can lose its newest events, for example in a database failover. When apply-ledger detects a loss, it stops
-applying plans, signing checkpoints and relaying events to Kafka for that log. This work resumes once the loss is
-accepted.
+applying plans, signing checkpoints and relaying events to Kafka for that log. These tasks resume once an administrator
+accepts the loss, which means agreeing to continue without the lost events.
 """
 
 from __future__ import annotations

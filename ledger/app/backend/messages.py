@@ -4,8 +4,7 @@ Most results are serialised directly. The exception is ``LedgerState``, which co
 needs. This data can be very large, so its message saves space in two ways:
 
 * Shared values are sent only once. For example, 100,000 waiting changes can all refer to the same approval request.
-* Each object's ownership record is sent as unparsed text from the database. Parsed records would use more memory than
-  the inventory itself.
+* Ownership records are sent as the raw text from the database, because parsing them would take too much memory.
 """
 
 from __future__ import annotations

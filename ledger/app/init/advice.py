@@ -1,7 +1,7 @@
 """Suggest ``init`` options when a data file does not clearly match the Infrahub schema (ADR 0039).
 
-Any text is valid as an object's name, so a mapping to the wrong kind can succeed. This module therefore suggests a kind
-only when there is evidence for that kind:
+A mapping to the wrong kind (object type) can appear to work, because any text is valid as an object's name. This module
+therefore suggests a kind only when the file's name or content points to that kind:
 
 * The file name ``get_ports.csv`` indicates physical interfaces. Only that kind is tried, and it is suggested if the
   mapping succeeds.

@@ -1,4 +1,4 @@
-"""Write the initial configuration of a sync, and report any source data that a configuration does not map."""
+"""Write the initial configuration of a sync, and report the source data that is left unmapped."""
 
 from __future__ import annotations
 

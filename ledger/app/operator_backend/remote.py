@@ -1,8 +1,8 @@
 """The implementation of ``OperatorBackend`` that reaches the ledger through the HTTP API.
 
 The client needs only the server's URL and an API token. Users type names, but the API routes take IDs, so most commands
-start with a lookup. In this example, the first request finds the ID of the run's destination, which the API calls a
-*binding*::
+start with a lookup. The API calls a destination a *binding*. In this example, the first request looks up the
+destination's ID, and the second request stops the run::
 
     apply-ledger stop 20261129T1900-0a1b2c3d
 

@@ -1,4 +1,4 @@
-"""Transfer ownership of a source's objects and values to another source, or release that ownership."""
+"""Transfer everything that a source owns to another source, or make the source give up its ownership."""
 
 from __future__ import annotations
 

@@ -3,7 +3,8 @@
 The planner has no access to the ledger, so this module reads the required ledger data and gives it to the planner.
 
 Planning never writes to Infrahub. The plan is saved in a run directory on disk. During a sync, planning also records
-the *missed nodes*: the objects whose row IDs are no longer in the source.
+which objects came from rows whose IDs have since disappeared from the source. The code calls these objects *missed
+nodes*.
 """
 
 from __future__ import annotations

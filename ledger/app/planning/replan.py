@@ -1,7 +1,7 @@
 """The ``apply --replan`` check, which lets a reviewed plan be committed only if a fresh plan makes the same changes.
 
 The check compares the final value that each plan gives to each field. It ignores checksums, the order of operations and
-intermediate writes, because those details also depend on objects that neither plan changes.
+intermediate writes, because an edit to an unrelated object can change those details.
 """
 
 from __future__ import annotations

@@ -11,9 +11,10 @@ Suppose that ``netbox.yml`` defines a source named ``netbox``, and the settings 
 
 ``_find_entries`` filters the entries in four steps:
 
-1. Keep the entries for the requested source. If the user gave only a name, also keep the entry with that name.
-2. Keep the entries that use the given file. If no entry uses the file, treat the file as a copy, and discard only the
-   entries that write to a different server.
+1. Keep the entries for the requested source. If the user gave only a name, keep each entry whose own name or source
+   name matches.
+2. Keep the entries that use the given file. If there are none, the file may be a copy of an entry's file, so keep all
+   entries except those that write to a different Infrahub server.
 3. If an entry has the given name, select that entry.
 4. Keep the entries for the given branch, if there are any.
 

@@ -1,8 +1,8 @@
 """Count the values that each source supplies, by kind and field.
 
-A source either owns a value, agrees with the owner, or conflicts with the owner. For example, NetBox supplies the names
-of 72 devices. A spreadsheet supplies 40 serial numbers. A discovery tool supplies 31 serial numbers, including 2 that
-are open conflicts:
+The counts distinguish the values that a source owns from those that agree or conflict with the owner's value. For
+example, NetBox supplies the names of 72 devices. A spreadsheet supplies 40 serial numbers. A discovery tool supplies 31
+serial numbers, including 2 that are open conflicts:
 
     DcimDevice       netbox      sheet     discovery
     serial_number                40 owned  2 owned, 27 agree, 2 open

@@ -1,6 +1,6 @@
-"""Check the writes whose outcome is unknown, before a new plan is created.
+"""Before planning, find out what happened to earlier writes whose outcome is unknown.
 
-If the response to a write was lost, the ledger does not know whether the write succeeded. The check reads Infrahub to
+If the response to a write was lost, the ledger does not know whether the write succeeded. This module reads Infrahub to
 find out, so that the new plan is based on accurate records.
 """
 

@@ -5,13 +5,12 @@ sync writes a new description to port eth0. The write changes the port's update 
 NetBox's *claim*, which is the ledger's record of the values that NetBox supplied. Both syncs notice these changes the
 next time they run:
 
-* The discovery sync fetches eth0, and finds that the name and MAC address still match its cache. Only the description
-  has changed in the ledger, and this sync does not read descriptions.
+* The discovery sync fetches eth0, and finds that the name and MAC address still match its cache. In the ledger, only
+  NetBox's claim for the description has changed, and the discovery sync does not use descriptions.
 * The NetBox sync fetches eth0, and finds that only the description differs from its cache. That difference is expected,
   because this sync wrote the description and updated the claim itself.
 
-Neither sync needs a new plan. This module recognises only edits that have no effect. Any other edit causes the planner
-to run.
+Neither sync needs a new plan. If this module cannot show that an edit is harmless, the sync creates a plan as usual.
 """
 
 from __future__ import annotations

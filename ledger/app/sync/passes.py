@@ -11,12 +11,13 @@ takes these steps:
    iteration is called a *round*.
 5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, return to
    step 1.
-6. If a run failed while replacing an object, restore the links that were removed to prepare for the replacement.
+6. Repair links after a failure. To replace an object, a run first removes the links to the old object. If the run then
+   fails, this step restores those links.
 
 The steps store their results in a :class:`_Round`. At the end, :class:`_Report` uses the rounds to compute the overall
 result, the exit code and the sync's new status.
 
-Before step 1, the pass waits for any queued runs of the same source (:mod:`ledger.app.sync.queued_runs`). It then
+Before step 1, the pass waits for any queued runs of the same source (:mod:`ledger.app.sync.queued_runs`). The pass then
 checks whether its inputs have changed since the previous pass. If they have not, the pass skips all six steps and
 repeats the previous report (:mod:`ledger.app.sync.shortcut`).
 """

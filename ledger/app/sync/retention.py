@@ -5,7 +5,7 @@ disk usage, only these directories are kept for each source:
 
 * The directory of a plan is kept while the plan can still be applied.
 * The directories of the last few finished runs are kept for up to ``retention_days``.
-* If syncs have left unused plans behind, only the newest of those directories is kept.
+* A sync that fails or finds no changes can leave an unused directory. Only the newest such directory is kept.
 
 The ledger keeps its own copy of every committed plan.
 """

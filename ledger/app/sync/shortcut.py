@@ -10,7 +10,7 @@ changed. For the same reason, creating a plan always discards the saved revision
 
 A revision can show that existing objects were edited, but not whether the edits affect this sync. In that case, the
 sync fetches the edited objects and their ownership records. :mod:`ledger.app.sync.harmless_edits` then decides whether
-a new plan is needed. The same check confirms that Infrahub has the updates from the previous sync.
+a new plan is needed. That module also confirms that the values written by the previous sync are still in Infrahub.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Run a *pass*, one execution of a scheduled sync, in a separate process.
 
-A pass with no changes would spend most of its time importing modules. Passes are therefore forked from a server process
-that has already imported those modules (ADR 0033). This is the process tree::
+In a fresh Python process, a pass that finds no changes would spend most of its time importing modules. Passes are
+therefore forked from a server process that has already imported those modules (ADR 0033). This is the process tree::
 
     worker              has threads, sockets and leases, so it is never forked
       fork server       is a new interpreter that imports PRELOADED_MODULES, and exits with the worker

@@ -13,8 +13,8 @@ remembers which incidents were already reported. Suppose that both NetBox and th
            once the service accepts it.
 
 All notifications work this way. The worker compares the ledger with the outbox, and queues a message for each new
-incident. Incidents are identified by IDs, codes and times, so changing the wording of a message does not cause it to be
-sent again.
+incident. Incidents are identified by IDs, codes and times, so changing the wording of a message does not cause an
+incident to be reported again.
 
 * ``outbox`` defines the stored data.
 * ``collector`` finds new incidents.
