@@ -1,8 +1,8 @@
 """Move commits (requests to apply a plan) from Kafka into the inbox, the writers' queue in PostgreSQL.
 
 This component, the intake, never applies a plan. Kafka may deliver a message twice, or move a partition to a different
-consumer. Both are harmless, because the inbox ignores duplicates and a lease allows only one writer per destination
-(G2, G7).
+consumer. Both are harmless, because the inbox ignores duplicates and only one writer at a time can write to a
+destination (G2, G7).
 
 The intake must never skip a message (G10). It therefore commits a Kafka offset only after every earlier message has
 been stored or recorded as refused. After any error, the intake closes its consumer. The service then starts a new

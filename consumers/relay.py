@@ -8,7 +8,7 @@ Only one relay at a time holds the lock on a cursor, and the lock expires. A rel
 publish duplicates when it continues. However, it cannot move the cursor, so no event is skipped.
 
 If the database loses events, for example in a restore, the stored cursor is rolled back too and cannot reveal the loss.
-The relay therefore also reads each destination's last event from the topic. While that event is missing from the
+The relay therefore also reads each destination's last event from the topic. As long as that event is missing from the
 ledger, the relay publishes nothing for the destination (ADR 0053).
 
 The change feed is a second topic, which describes the changes to objects. It has a separate relay with separate

@@ -23,8 +23,8 @@ This package, ``ledger.store`` and ``ledger.projections`` use the following term
   pauses for a *settle period*.
 - After the settle period, ``recovery`` *checks* the write by reading the object. The write's *effect* is recorded as
   seen, not seen or unclear.
-- A plan is *stale* once its source has applied a later plan. A plan is *fresh* while the destination still has the
-  values that the planner saw.
+- A plan is *stale* once a later plan from the same source has been applied. A separate check tests whether a plan is
+  *fresh*, which means that Infrahub still has the values that the planner saw.
 - A *hold* is a reason why a plan must wait for a person. A *request* is the event that asks for the decision.
 - If some changes of a waiting plan are rejected or withdrawn, the other changes keep waiting as a new run, the
   *remainder*.

@@ -6,8 +6,8 @@ The writer records the outcome of operation 7 and leaves the run open, as it doe
 next writer verifies the rest of the plan again and continues with operation 8.
 
 Freezing ``main`` does not freeze another branch, such as ``week1``, so plans for ``week1`` are still applied. The
-exception is a plan with branch-agnostic writes, which would change ``main`` too. Such a plan is refused, and can be
-resumed after the freeze.
+exception is a plan that writes data shared by all branches, because that plan would change ``main`` too. Such a plan is
+refused, and can be resumed after the freeze.
 """
 
 from __future__ import annotations

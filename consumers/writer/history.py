@@ -1,8 +1,8 @@
 """Reconstruct the state of a run, and the result of each operation, from the run's events.
 
 The writer reads the event log rather than the tables derived from it, because other database roles can change those
-tables. This history is all that a writer needs to resume a run, take over from a dead writer and number its attempts.
-All three therefore work after a crash.
+tables. A writer needs only these events to resume a run, take over from a dead writer, or count the earlier attempts at
+an operation.
 """
 
 from __future__ import annotations

@@ -3,11 +3,11 @@
 A lease is the exclusive, expiring right to write to a destination. The database grants the lease by its own clock, and
 refuses events from a writer that has been replaced. However, the database cannot stop a request to Infrahub.
 
-The writer therefore keeps a local deadline. It notes the time just before it acquires or renews the lease, and adds the
-lease's duration. The writer never starts a request that could still be running at that deadline.
+The writer therefore keeps a local deadline. Just before acquiring or renewing the lease, the writer reads its own
+clock. The deadline is that time plus the lease's duration. The writer never starts a request that could still be
+running at that deadline.
 
-One risk remains. If a process is suspended between this check and the socket write, it still sends the request when it
-wakes.
+One risk remains. If a process is suspended just after checking the deadline, it still sends the request when it wakes.
 """
 
 from __future__ import annotations

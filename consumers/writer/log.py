@@ -1,7 +1,8 @@
-"""Record the events of one run, and the marker that identifies the operation in flight.
+"""Record the events of one run, and keep a *marker* in the database that says which operation is being sent.
 
-Events are first queued in memory. They are then stored in the same transaction as the next operation's marker, or as
-the run's final event. Each operation therefore costs one transaction, and at most one operation is ever uncertain (G4).
+Events are first queued in memory. The transaction that stores the next operation's marker also stores the queued
+events. At the end of the run, any queued events are stored with the final event. Each operation therefore costs one
+transaction, and at most one operation is ever uncertain (G4).
 """
 
 from __future__ import annotations

@@ -3,9 +3,10 @@
 The policy consists of settings such as the approval rules and the precedence of sources. Planners on other hosts read
 the policy from the log. The recorded policy also applies to a later writer that has no policy in its own settings.
 
-Once a worker has declared a policy, the policy can change only when a worker starts. Two workers with different
-settings therefore cannot switch the policy back and forth between runs. Running `apply` from a folder with different
-settings cannot change the policy either (ADR 0051).
+If the settings of a worker (a long-running writer process) contain a policy, the worker records that policy when it
+starts. From then on, the policy can change only when a worker starts. Two workers with different settings therefore
+cannot switch the policy back and forth between runs. Running `apply` from a folder with different settings cannot
+change the policy either (ADR 0051).
 """
 
 from __future__ import annotations

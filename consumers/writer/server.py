@@ -1,4 +1,7 @@
-"""Record which Infrahub server the writer is connected to, and prevent a second log for that server (ADR 0047)."""
+"""Record which Infrahub server the writer is connected to (ADR 0047).
+
+A server that is reached under a new address must not get a second event log, which would allow a second writer.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
 """Mask secrets in query results and error messages, using the rules in :mod:`ledger.plan.describe` (ADR 0094).
 
-A model that contains field values inherits from :class:`Maskable`. Output for the dashboard, the API, the audit report
-and the change feed is masked through these models. :func:`mask_result` finds and masks them at any depth in a result.
+A pydantic model that contains field values inherits from :class:`Maskable`. Output for the dashboard, the API, the
+audit report and the change feed is masked through these models. :func:`mask_result` finds and masks them at any depth
+in a result.
 
 Infrahub's error messages can quote a refused value: "Tulip-4471 must conform with the regex: '^x' at enable_pw". A
 message can also quote the whole input in Python syntax, or omit the middle of a long value. :func:`mask_quotes`

@@ -4,7 +4,7 @@ Validation is strict: types are not coerced, and unknown keys are rejected. Valu
 values.
 
 There are two types of delete. An *executed* delete is sent to Infrahub, and its ``cascade`` lists the objects that it
-removes. A *recorded* delete is only reported: it has no ``cascade``, and the writer skips it.
+removes. A *recorded* delete appears in the plan for information only: it has no ``cascade``, and is never sent.
 
 An object can need more than one write. It then has one *main* operation, and additional updates called *steps*.
 """

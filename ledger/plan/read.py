@@ -1,4 +1,4 @@
-"""Reading and parsing a saved plan.
+"""Read and parse a saved plan.
 
 :func:`read_raw_artifact` reads each file once. Verification and parsing both work on its result, so the bytes that are
 verified are the bytes that are applied (G1).

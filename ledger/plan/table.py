@@ -1,7 +1,7 @@
 """Write ``plan.parquet``, a table with one row per operation, for ad-hoc queries.
 
 The table is derived from the plan, and is not used when the plan is applied. It has the same columns as the table that
-infrahub-sync writes. The columns that infrahub-sync only reserves are left empty.
+infrahub-sync writes. Columns that infrahub-sync defines but does not fill are left empty here too.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """Validate a plan's operations against Infrahub's schema.
 
-The checks find incomplete keys, duplicate keys, invalid values, and passwords, which a plan must not contain.
+The checks find invalid values, and objects whose key is incomplete or duplicated. They also ensure that the plan
+contains no passwords.
 
 Validation runs during planning. It runs again before the first write, because the schema may have changed or another
 tool may have written the plan. Errors are returned rather than raised, so that one attempt reports all of them (G11).

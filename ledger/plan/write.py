@@ -1,7 +1,7 @@
-"""Writing a plan.
+"""Write a plan's files to disk.
 
-The manifest is written last, so its presence marks a complete plan. An existing ``plan/`` directory is never
-overwritten, because it may have been reviewed.
+The manifest file contains the plan's checksum. It is written last, so a plan that has a manifest is complete. An
+existing ``plan/`` directory is never overwritten, because it may have been reviewed.
 """
 
 from __future__ import annotations

@@ -5,12 +5,12 @@ counts as a manual edit. A link has a field at each end, so writing one end also
 
 For example, a plan moves the switch ``sw1`` between two sites. The first update removes ``sw1`` from ``ams.devices``,
 and the second update adds ``sw1`` to ``fra.devices``. Suppose that the run fails between the two updates. The switch
-now has no site in Infrahub, so the baseline of ``sw1.site`` becomes null. The source's *claim*, which is the ledger's
-record of the values that the source supplies, still says that the site is ``ams``.
+now has no site in Infrahub, so the baseline of ``sw1.site`` becomes null.
 
-To update that baseline, this module must know that ``site`` is the other end of ``devices``. The module infers this
-from the claims: ``site`` pointed to ``ams`` before the run, and the plan's new claim no longer has that link. If no
-claim contains the link yet, the module looks up the other end in the recorded Infrahub schema.
+The update wrote only ``ams.devices``, so this module must work out that the other end of the link is ``sw1.site``. It
+uses the source's *claim* on ``sw1``, which lists the values that the source supplies. The field ``site`` pointed to
+``ams`` before the run, but not in the plan's new claim, so ``site`` must be the other end. For a link that is in no
+claim yet, the module finds the other end in the ledger's copy of the Infrahub schema.
 """
 
 from __future__ import annotations

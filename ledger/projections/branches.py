@@ -4,8 +4,8 @@ In the table ``ownership``, a branch has rows only for the objects whose ownersh
 objects, the branch inherits the rows of the default branch. An empty row hides the inherited row, for example after the
 object was deleted on the branch.
 
-When a branch is merged, the branch's events are replayed to update the rows of the default branch. The merge reads only
-the branch's events, so the default branch never depends on the branch's rows.
+When a branch is merged, the branch's events are replayed to update the rows of the default branch. The branch's own
+rows in ``ownership`` are not used for this update.
 """
 
 from __future__ import annotations

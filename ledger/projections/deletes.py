@@ -7,9 +7,10 @@ loses the link, so the address gets an ``unlink`` row.
 If the result of the delete is unknown, only ``sw1`` and ``eth0`` get history rows, and these rows are marked as
 unconfirmed. A failed delete adds no history rows.
 
-The ledger's record of that link can be out of date, because somebody may have edited or deleted the IP address in
-Infrahub. The address therefore gets an ``unlink`` row only if the plan lists the address among the links of ``eth0``.
-The plan's list is reliable, because the writer refuses a delete that would remove an unlisted reference.
+The ledger's record of the link between the address and ``eth0`` can be out of date, because somebody may have edited or
+deleted the IP address in Infrahub. The address therefore gets an ``unlink`` row only if the plan lists the address
+among the links of ``eth0``. The plan's list is reliable, because the writer refuses the delete if an object that is
+missing from the list still refers to ``eth0``.
 
 The plan describes ``eth0`` as it was before the run began. An earlier operation of the same run may already have
 unplugged or deleted the interface's cable. In that case, the delete adds no history row for the link to the cable.

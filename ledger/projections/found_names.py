@@ -1,14 +1,14 @@
 """Avoid reporting a name mismatch that was caused by a rename in the same run.
 
 Before writing anything, the writer reads the names of the plan's objects from Infrahub. If a name in Infrahub differs
-from the name in the plan, the history normally flags the write.
+from the name in the plan, the write is normally flagged with a name mismatch in the object's history.
 
 Suppose that a run renames the switch ``sw1`` to ``core1``, and then edits one of the switch's ports. The plan calls the
 port ``core1 / eth0``. The writer read the name before the rename, and recorded ``sw1 / eth0``. Both names are correct,
 so the history does not flag the write to the port.
 
-A rename explains a mismatch only after the rename has been applied. A real mismatch is still reported: if the plan had
-the wrong old name for the switch, the history flags the rename itself.
+This exception covers only the writes that follow a successful rename. A real mismatch is still reported: if the plan
+had the wrong old name for the switch, the history flags the rename itself.
 """
 
 from __future__ import annotations

@@ -7,13 +7,13 @@ are missing in three situations:
 - The writer crashed during the write, and has not yet confirmed the write by reading Infrahub.
 - The write is one of the rare cases that are listed in the documentation of ``LinkedWrite``.
 
-The guesses can be wrong, for example if somebody has replaced a device by hand. Even so, do not change the rules,
+The guesses can be wrong, for example if somebody has replaced a device by hand. Even so, do not change the rules below,
 because rebuilding the tables of an existing ledger must produce the same rows (ADR 0054).
 
 By default, a name refers to the existing object that most recently had that name. There are three exceptions:
 
-- A person may have renamed a known object in Infrahub. The ledger learns the new name when a plan writes a to-one link
-  to that object, because the plan then contains both the name and the id.
+- A person may have renamed a known object in Infrahub. The ledger learns the new name when a plan links to that object
+  through a relationship of cardinality one. Such a plan contains both the object's name and its id.
 - A write may come from a merged branch. The name then refers to the object that had the name when the branch was
   created.
 - The object's parent may have been renamed since the object's name was recorded. The object is then looked up through

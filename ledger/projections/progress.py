@@ -1,9 +1,9 @@
 """Determine how much of a plan has been applied, so that ownership is recorded only for the applied part.
 
-A plan contains *claims*. A claim lists the values that the source supplies for one object, assuming that the whole plan
-is applied. If the run stops halfway, the source must not own a value that was never written. :func:`read_progress`
-compares the plan's operations with their recorded results. :func:`is_due` then selects the claims to record, and
-:func:`build_claim` leaves out the values that have not been written yet.
+A plan contains *claims*. A claim lists the values that the source supplies for one object, including values that the
+plan has yet to write. If the run stops halfway, the source must not own a value that was never written.
+:func:`read_progress` compares the plan's operations with their recorded results. :func:`is_due` then selects the claims
+to record, and :func:`build_claim` leaves out the values that have not been written yet.
 
 Claims are recorded at the end of each *run attempt*. A run attempt begins when a run starts or resumes, and lasts until
 the run stops or completes. In this module, "attempt" always means a run attempt, and never a retry of a single

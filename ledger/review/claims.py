@@ -1,13 +1,14 @@
 """Functions that add changes of ownership to the review of a plan.
 
-A review is mostly built from the plan's *coverage report*, a file that describes each object for the reviewer. The
-writer takes ownership changes from a different file, the plan's *claims*, which lists the values that the source
-supplies. The two files can disagree if a plan was written by hand, or was split into several plans.
+A review is mostly built from the plan's *coverage report*, a file that describes each object for the reviewer. However,
+the writer changes ownership according to the plan's *claims*. These are in a separate file, and list the values that
+the source supplies. The two files can disagree if a plan was written by hand, or was split into several plans.
 
-For example, suppose that the claims take over the ``site`` field of sw1 and sw2 from another source. The coverage
-report mentions only sw1. This module adds the conflict on sw2 to the review, so that the reviewer sees both takeovers.
+For example, suppose that the claims make this source the owner of ``site`` on sw1 and sw2, in place of another source.
+The coverage report mentions only sw1. This module adds the conflict on sw2 to the review, so that the reviewer sees
+both takeovers.
 
-The module also adds ownership releases that are waiting for approval.
+The module also shows where the source is waiting for approval to release its ownership.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Helpers that sort, count and name the objects that a plan deletes, for display in a review."""
+"""Sort, count and name the objects that a plan would delete, so that a review can display them."""
 
 from __future__ import annotations
 

@@ -5,7 +5,7 @@ because other database roles can modify those tables.
 
 The lists of waiting and rejected changes take two kinds of later events into account:
 
-- If one source's ownership was transferred to a second source, the second source inherits the rejections.
+- If ownership was transferred from source A to source B, the changes rejected for A also count as rejected for B.
 - If ``revert`` has recreated a deleted object, changes to that object are listed under the object's new id.
 """
 

@@ -1,4 +1,4 @@
-"""Set, lift and read change freezes. During a freeze, apply-ledger writes nothing to the frozen Infrahub branch."""
+"""Start, end or look up a change freeze, during which apply-ledger writes nothing to an Infrahub branch."""
 
 from __future__ import annotations
 

@@ -1,11 +1,11 @@
 """Check a configuration for the errors and warnings that its pydantic models do not detect.
 
-Unknown keys, and settings that have no effect, normally cause only a warning. In two cases a key is an error, because
-ignoring the key would change the plan:
+Unknown keys, and settings that have no effect, normally cause only a warning. In two cases such a key is an error,
+because ignoring the key would change the plan:
 
 * infrahub-sync implements the key, but apply-ledger does not.
-* The key appears to be a misspelt or misplaced setting that prevents writes or deletes. An example is ``updateOnly``
-  instead of ``update_only``.
+* The key resembles a setting that prevents writes or deletes, but is misspelt or in the wrong place. An example is
+  ``updateOnly`` instead of ``update_only``.
 """
 
 from __future__ import annotations

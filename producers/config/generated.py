@@ -1,4 +1,4 @@
-"""Locate the two files that ``init`` writes beside a configuration, and define the lock's format (ADR 0039).
+"""Locate the two files that ``init`` writes beside a configuration, and define the lock file's format (ADR 0039).
 
 The schema extension adds kinds and fields to Infrahub's schema. The lock file records the output of ``init``, so that
 ``init --update`` can recognise the user's later edits.

@@ -7,9 +7,10 @@ Each column of the row is available as a variable, and reading a missing column 
 valid variable name, the expression can use ``row['Serial No.']``. If the source has a column named ``row``, that column
 hides the variable, and the expression must use ``_row['Serial No.']`` instead.
 
-A result keeps its Python type, so the text ``"17.10"`` stays text. The result None clears the column (ADR 0057). As in
-Ansible, the result ``omit`` removes the column from the row. The test ``is unknown`` is true for values such as
-``N/A``, and ``serial | omit_unknown`` is short for ``omit if serial is unknown else serial``.
+A result keeps its Python type, so the text ``"17.10"`` stays text. If an expression returns None, the column's value is
+cleared (ADR 0057). If it returns ``omit``, as in Ansible, the column is removed from the row. The test ``is unknown``
+is true for values such as ``N/A``, and ``serial | omit_unknown`` is short for
+``omit if serial is unknown else serial``.
 """
 
 from __future__ import annotations

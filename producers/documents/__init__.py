@@ -1,4 +1,4 @@
-"""This package plans *documents*: files that declare Infrahub objects directly, without a source or a mapping.
+"""Make plans from *documents*: files that declare Infrahub objects directly, without a source or a mapping.
 
 A document is a list of operations. This operation ensures that the device sw1 exists in the site ams::
 

@@ -1,4 +1,4 @@
-"""Predict the components that Infrahub will copy from object templates, so that a document can refer to them.
+"""Predict the child objects that Infrahub will copy from a template, so that a document can refer to those objects.
 
 Suppose that a document creates the device sw1 from a template that has the interface eth0. A cable in the same document
 may connect to ``[sw1, eth0]``, although that interface does not exist yet. The predicted interface is called a *copy*.

@@ -4,10 +4,11 @@ An *entry* lists the fields of one object, such as ``{"name": "sw1", "serial": "
 one of two ways:
 
 - The entry is matched *by key* if the operation lists fields in ``matchOn``, or if the kind has a key such as ``name``.
-- Otherwise, the entry is matched *by value*. This compares the linked objects and all attributes except lists and JSON.
+- Otherwise, the entry is matched *by value*. The existing object must then have the links and attribute values that the
+  entry lists. List and JSON attributes are not compared.
 
-In both cases, the search is limited to the objects in the operation's scope. In the ``scope`` argument of these
-functions, references to other objects are already resolved to ids.
+In both cases, the search is limited to the objects that match the operation's ``scope`` filter. If that filter refers
+to other objects, the caller must first replace the references with ids.
 """
 
 from __future__ import annotations

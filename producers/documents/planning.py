@@ -3,8 +3,8 @@
 ``destroy`` operations run first, regardless of their position in the document. The other operations do not see the
 destroyed objects. A document can therefore destroy the device sw1 and create a new device with the same name.
 
-A ``reconcile`` operation deletes the objects in its scope that the document does not list. These deletes run last, with
-one exception: an old cable is deleted first if another cable needs its port.
+A ``reconcile`` operation deletes the objects that match its ``scope`` filter but are missing from the document. These
+deletes run last, with one exception: an old cable is deleted first if another cable needs its port.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Check that a document links a tenant's objects only to shared objects or to objects of the same tenant.
 
-For example, a device of the tenant acme may be in a site that belongs to acme. The device may not be in another
+For example, a device of the tenant acme may be in a site that belongs to acme. The device must not be in another
 tenant's site, or in a site without a tenant. The device may have any tag: tags have no tenant relationship, so they
 count as shared.
 

@@ -6,7 +6,7 @@ The planner never writes to Infrahub. Start reading with ``sync``, which is the 
 * ``pipeline`` runs the stages that compute the plan, and ``run`` saves the plan.
 * ``model`` defines the types that the stages pass to each other.
 * ``problems`` collects the rows and links that the stages skip.
-* ``decisions`` lists the earlier changes that await approval, are in a Proposed Change or were rejected.
+* ``decisions`` lists the changes from earlier plans that were rejected or are still under review.
 
 Each stage is a package that answers one question:
 
@@ -27,8 +27,8 @@ Stage           Question
 The stages from ``ownership`` to ``order`` can find that a link or a value must be left out of the plan. These stages
 then run again, until nothing more has to be left out.
 
-Documents and reverts use ``declared_planner`` as their entry point. They have already identified their objects in
-Infrahub, so ``match.declared`` takes the place of extracting and matching rows.
+Plans for hand-written documents and for ``revert`` start in ``declared_planner`` instead of ``sync``. These plans have
+no source rows, so ``match.declared`` takes the place of extracting and matching rows.
 
 ``docs/development/glossary.md`` defines the terms that several stages share. Other terms are defined in the module that
 uses them.

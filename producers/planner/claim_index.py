@@ -4,8 +4,8 @@ A *claim* is the ledger's record of the values and links that one source has giv
 the same field, but only one source *owns* the field. ``ledger.ownership`` defines these rules. The planner's
 ``ownership.claims`` computes how a plan changes the claims.
 
-A source *maps* an object if the source has a row that could create the object. The claim then includes the object's
-identity, such as its name, and the source is called a *claimant* of the object.
+A source *maps* an object if one of the source's rows describes the object, and would create it if it were missing. The
+claim then includes the object's identity, such as its name, and the source is called a *claimant* of the object.
 
 A source can also have a claim on an object without mapping it. Such a claim has no identity. For example:
 

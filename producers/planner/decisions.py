@@ -1,4 +1,4 @@
-"""Give the planner access to earlier changes that await approval, are in a Proposed Change or were rejected."""
+"""Tell the planner which earlier changes were rejected, are waiting for approval, or are in a Proposed Change."""
 
 from __future__ import annotations
 

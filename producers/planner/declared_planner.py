@@ -1,4 +1,4 @@
-"""Provide the planning steps that documents and reverts have in common (ADR 0031).
+"""Provide the planning steps that are shared by hand-written documents and the ``revert`` command (ADR 0031).
 
 Both declare directly which objects to write and which to delete. Their plans have three parts, which run in this order:
 

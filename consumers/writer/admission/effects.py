@@ -1,4 +1,4 @@
-"""Work out which fields of which nodes a plan's remaining operations would change.
+"""Find the Infrahub objects (nodes) and fields that would change if the rest of a plan were applied.
 
 For example, if a plan moves ``sw1`` from rack A to rack B, the node's ``rack`` field gains B and loses A. The results
 are keyed by node id. An object that does not exist yet has no node id, so the id of its create operation is used.

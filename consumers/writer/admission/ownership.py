@@ -4,8 +4,8 @@ The ledger remembers the objects, values and links that each source has supplied
 *claims*. Suppose that NetBox owns the MTU of ``sw1 / eth0``, with the value 1500. A plan from a different source is
 refused in these cases:
 
-- The plan sets the MTU to 9000, unless the plan's source has precedence over NetBox or the review showed the overwrite
-  as forced.
+- The plan sets the MTU to 9000. This is allowed only if the plan's source has precedence over NetBox, or if the plan's
+  review showed the change as a forced overwrite.
 - The plan removes a link or an object that NetBox claims.
 - The plan clears a value that only NetBox has supplied.
 

@@ -1,13 +1,13 @@
-"""Check against Infrahub that a plan affects only the kinds that its source may write (the source's *scope*).
+"""Check that a plan stays within its source's *scope*, the kinds of objects that the source is allowed to write.
 
 The plan alone cannot prove this, because a plan can be made by hand. For example, a plan could give the id of a user
 account and label the account as a tag. It could also empty a list of links without saying what the list contained. The
-writer therefore reads each relationship that could lead to a forbidden kind. It also reads the real kind of each node
-that the plan claims for its source.
+writer therefore asks Infrahub for the contents of each relationship that could link to a forbidden kind. It also looks
+up the real kind of each object for which the plan records ownership.
 
 Somebody can add a link to a forbidden kind during the run, so the relationships are read again for each batch of
 operations. The general check for edits since planning (the freshness check) is not enough here. The committer can turn
-that check off, and its expected values come from the plan.
+that check off. That check also trusts the old values in the plan, which could be forged.
 
 The objects that the operations write or delete need no extra check. Infrahub refuses an id that belongs to a different
 kind, and the writer already compares each planned delete with what Infrahub would really remove.

@@ -6,8 +6,9 @@ things happened after the plan was created:
 - Another run of the same source changed something.
 - Ownership of the source's data was transferred.
 
-The ledger tracks both in a *revision* for each source. A plan records the revision in its manifest, which the plan's
-checksum covers (G1). If a plan has no revision, the creation times of the plans are compared instead.
+Each source has a *revision* in the ledger, which changes in both cases. A plan records the revision that it was based
+on, and the plan's checksum protects that record (G1). If a plan has no revision, the creation times of the plans are
+compared instead.
 
 A plan that waits for approval is an exception, because its source keeps applying other changes in the meantime. Those
 changes do not make the waiting plan stale. Instead, later syncs withdraw any waiting change that the source no longer

@@ -11,16 +11,17 @@ exclusive right to write) on ``main``, waiting if another process holds it. It t
 
 1. *Finish the log of week1.* End any abandoned run, check the writes with unknown outcomes, and reject the waiting
    plans. Recording any of these also requires the lease on ``week1``.
-2. *Describe the ending.* Read the last event in the log of ``week1``, and ask Infrahub for details of the merge.
+2. *Collect the data for the closing event.* Read the last event in the log of ``week1``, and ask Infrahub for details
+   of the merge.
 3. *Append* ``branch.closed`` *to the log of main.* This step comes last, because ``main`` inherits the history of
    ``week1`` only up to the event that step 2 has read.
 
 If another process holds the lease on ``week1``, step 1 fails before any branch is recorded as closed. The function then
-releases the lease on ``main``, waits, and starts again. The endings of Proposed Changes are recorded after the endings
-of branches, and need only the lease on ``main``.
+releases the lease on ``main``, waits, and starts again. The ``proposal.ended`` events are recorded after the
+``branch.closed`` events, and need only the lease on ``main``.
 
-If a different Infrahub server appears at the same address, every recorded branch would seem to be deleted. No ending is
-therefore recorded until somebody has accepted the new server (see ``ledger.lifecycle.servers``).
+If a different Infrahub server appears at the same address, every recorded branch would seem to be deleted. Neither
+event is therefore recorded until somebody has accepted the new server (see ``ledger.lifecycle.servers``).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Withdraw the Proposed Changes that apply-ledger has opened, and delete their branches when they expire.
+"""Withdraw the Proposed Changes that apply-ledger has opened, and later delete their branches.
 
 The writer of the default branch does this work. The writer never merges a Proposed Change.
 """

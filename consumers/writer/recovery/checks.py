@@ -4,8 +4,8 @@ The writer first waits for a *settle period*, because Infrahub may still be proc
 the object, and records the result as a ``write.observed`` event.
 
 The log shows which writes are still unchecked, so any writer can check them. Every writer completes these checks before
-it accepts a plan or retries an operation. A check therefore never confuses the uncertain write with a later write by
-apply-ledger.
+it accepts a plan or retries an operation. Otherwise, a check could mistake the effect of a later write for the effect
+of the uncertain write.
 """
 
 from __future__ import annotations

@@ -12,10 +12,10 @@ from sw1 to core1. The source's change log has these versions of the row::
     (the sync reads the row)
     Bob            edge1  30
 
-Only the edits between the last written value and the planned value are considered, so Bob's edit is ignored. The edits
-of each column are replayed separately, with all other columns fixed at their final values. Replaying ``slot`` never
-changes the result, so Max is not an author. Replaying ``name`` does change the result. Eve undid her own edit, so Ada
-is the author of the rename.
+Only the edits that lead from the last written name to the planned name are considered, so Bob's edit is ignored. Each
+column is then *replayed*: the name is recomputed after each edit of that column, with all other columns fixed at their
+final values. Replaying ``slot`` never changes the result, so Max is not an author. Replaying ``name`` does change the
+result. Eve undid her own edit, so Ada is the author of the rename.
 
 The keys of a nested object and the members of a list are also replayed separately. If two people each add a tag, both
 are named as authors.

@@ -4,14 +4,13 @@ Normally, an object cannot be deleted while another object refers to it. For exa
 site. In the schema, a port refers to its cable in the same way, so the port would block the delete of the cable.
 
 Suppose that a sync or a document deletes the cable between sw1 and sw2. The planner ignores the references from the two
-ports to the cable, no matter who created them. There are three exceptions:
+ports to the cable, no matter who created those references. There are three exceptions:
 
 * Another source supplies the link between the port and the cable. The link blocks the delete, because deleting the
   cable would overwrite that source's value.
 * The plan itself sets the port's cable field. If the field still names this cable, the delete is blocked. Otherwise,
   the port is updated first to remove the link, and the cable is deleted afterwards.
-* Switch sw1 is to be deleted too. The reference from its port then still counts, so that the cable is not deleted
-  unless sw1 is deleted as well.
+* Switch sw1 is to be deleted too. The cable is then deleted only if the delete of sw1 goes ahead.
 """
 
 from __future__ import annotations

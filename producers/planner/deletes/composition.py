@@ -2,14 +2,15 @@
 
 The classification uses only the relationships in the schema, and never the names of kinds.
 
-* A *component*, such as a port, has a mandatory link to another object, such as a device. In addition, the device must
-  be the port's parent, or be part of the port's key, or cascade its delete to the port.
-* The device in this example *has components*.
+* A *component*, such as a port, has a mandatory link to another object, such as a device. In addition, the schema must
+  declare one of three things: the device is the port's parent, the device is part of the port's key, or deleting the
+  device also deletes the port.
+* An object such as that device is said to *have components*.
 * A *standalone* object, such as an IP address or a cable, is not a component and has no components. A link from a
   standalone object to a port or a device is called an *assignment*.
 * A *cable* is a standalone object whose only purpose is to connect ports. A cable has a list of ports, and each port
-  can have at most one cable. A platform does not count as a cable, because its list can contain whole devices. A site
-  or a VLAN does not count either, because other relationships can refer to it too.
+  can have at most one cable. Some other kinds have similar lists, but are not cables. A platform's list can contain
+  whole devices. A site or a VLAN has other purposes, because other relationships in the schema point to it too.
 """
 
 from __future__ import annotations

@@ -6,15 +6,15 @@ Suppose that switch sw1 disappears from a source, together with its port, the po
   If the delete of sw1 awaits approval, is rejected or is blocked, the port and the address are not deleted either.
 * The port only *uses* the VLAN, and does not belong to it. So sw1 can be deleted even if the VLAN stays.
 
-The reason why an object stays determines which other objects stay with it:
+When an object cannot be deleted yet, some related objects are kept too. There are two cases:
 
 * If the delete awaits approval or was rejected, every object with a mandatory link to that object stays too. For
   example, a site keeps its devices. See :func:`iter_containment_dependencies`.
 * If the delete is blocked, only the object's parts stay. For example, one manually created device blocks the delete of
   its site, but the site's other devices can still be deleted. See :func:`find_parts`.
 
-Both functions use the links in Infrahub, rather than the ledger's ownership records. The source gives up ownership when
-a grace period starts, which can be long before the delete.
+Both functions use the links in Infrahub, rather than the ledger's ownership records. The source may no longer own the
+objects, because it releases ownership at the start of a grace period, which can be long before the delete.
 """
 
 from __future__ import annotations

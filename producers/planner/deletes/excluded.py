@@ -3,8 +3,8 @@
 Suppose that switch sw1 has been synced, and now gets the tag ``no-sync``, which a filter excludes. Its port eth0 is
 excluded too. However, the row of cable c1 still lists that port.
 
-* If the sync prunes, the plan deletes sw1 and eth0. These deletes wait for approval, because both objects still exist
-  in the source. The cable is planned without the port, exactly as if the port had been deleted from the source.
+* If deletes are turned on, the plan deletes sw1 and eth0. These deletes wait for approval, because both objects still
+  exist in the source. The cable is planned without the port, exactly as if the port had been deleted from the source.
 * If the port stays in Infrahub, its existing link to the cable stays too. The plan creates no new link to the port.
 """
 

@@ -7,8 +7,7 @@ disappears on 3 May:
   release. That time is not yet known during planning, so the due date is the placeholder ``AFTER_RELEASE``.
 * Until 8 May, the planner does not try to delete ams, and does not read what the delete would affect.
 * From 8 May, the delete of ams is due, but sw1 still refers to ams. If nothing else blocks the delete, no problem is
-  reported. Instead, the delete is postponed until sw1 is due. This also applies if sw1 is in the grace period of
-  another source.
+  reported. Instead, ams is kept until the grace period of sw1 ends, even if sw1 came from a different source.
 * From 10 May, both objects are deleted.
 
 Due dates are strings that sort chronologically, as in ``CoverageLine.due_at``.

@@ -1,14 +1,14 @@
 """Put the deletes of a plan in order, and find the deletes that are blocked (ADR 0030).
 
-The objects that a sync, a document or a revert wants to delete are called *roots*. :func:`plan_deletes` takes the roots
-and returns a :class:`DeletePlan`.
+The objects that the caller asks to delete are called *roots*. :func:`plan_deletes` takes the roots and returns a
+:class:`DeletePlan`.
 
 A delete in Infrahub has two side effects. Infrahub also deletes the object's *cascade*, such as the interfaces of a
 device. It also silently removes optional references to all the deleted objects. The planner therefore *blocks* the
 delete of a root in two cases:
 
 * The cascade contains an object that must stay.
-* An object that stays refers to the root or to an object in the cascade.
+* The root, or an object in its cascade, is referenced by an object that is not being deleted.
 
 For example, suppose that the roots are a device and its site. The device refers to the site, so the device and its
 interfaces are deleted first. If one interface must stay, the device cannot be deleted. The device then blocks the

@@ -1,30 +1,32 @@
 """Choose the objects that a sync deletes (ADR 0030).
 
-An object is *dropped* if this source was the last to have a row for it, and no row describes it or refers to it any
-more. Suppose that devices sw1 and sw2 are dropped, and that a new device takes the unique serial number of sw2:
+An object is *dropped* when its row disappears from this source, no other source has a row for it, and no row of this
+source refers to it. Suppose that devices sw1 and sw2 are dropped, and that a new device takes the unique serial number
+of sw2:
 
 * With ``--prune``, both sw1 and sw2 are candidates for deletion.
-* Without ``--prune``, only sw2 is a candidate, because the new device *replaces* it. That delete waits for approval. In
-  general, a write replaces an object if it takes the object's key, a unique value or a linked object.
+* Without ``--prune``, only sw2 is a candidate, because the new device *replaces* it. That delete waits for approval. A
+  write also replaces an old object if it needs that object's key or one of its links, as when a new cable needs the
+  port of an old cable.
 
-An object is *displaced* if another object is renamed and takes its key. A displaced object is a candidate even if it
-must stay. The plan then reports a blocked delete, which tells the user why the rename is skipped.
+Suppose that the source removes the row of sw4, and renames sw3 to sw4. The old sw4 is then *displaced*. It becomes a
+candidate even if it cannot be deleted. The plan then reports a blocked delete, which tells the user why the rename is
+skipped.
 
-A displaced object also counts as dropped if its last row came from another source. The other source cannot delete the
-object while this source has children under it, such as the ports of a device. This source therefore plans the delete,
-and a person must approve it.
+The removed row may also have been in another source. That source cannot delete sw4 while this source still supplies the
+device's ports. This source therefore treats sw4 as dropped and plans the delete, which a person must approve.
 
 An object is *adopted* if it existed in Infrahub before any source synced it. Without ``--prune-adopted``, an adopted
 object is deleted only if a write replaces it and a person approves. Otherwise the object stays, and blocks any delete
 that would cascade to it. With ``prune_adopted`` in a ``[[sync]]``, adopted objects are pruned too, but their deletes
 always wait for approval.
 
-With ``prune_after``, a dropped object becomes a candidate only when its grace period has ended (see ``grace``). The
-exception is a replaced object. It is deleted *early*, but only together with the write that replaces it.
+With ``prune_after``, a dropped object becomes a candidate only when its grace period has ended (see ``grace``). A
+replaced object can be deleted before then (an *early* delete), but only together with the write that replaces it.
 
-:func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` passes them
-to the ``plan`` module, which orders the deletes and finds the blocked ones. :func:`plan_prune` can be called again
-after more rows have been skipped. Such a call can remove deletes, but never adds any.
+:func:`prepare_prune` chooses the candidates, and reads what their deletes would affect. :func:`plan_prune` passes the
+candidates to the ``plan`` module, which orders the deletes and finds the blocked ones. :func:`plan_prune` can be called
+again after more rows have been skipped. Such a call can remove deletes, but never adds any.
 """
 
 from __future__ import annotations

@@ -4,15 +4,15 @@ Suppose that somebody deletes switch sw1 in NetBox. NetBox keeps the switch's ca
 cable's row therefore changes in two ways: the port of sw1 disappears from the cable's ends, and ``sw1:eth0`` disappears
 from the cable's name. These changes are called *unlinks*. They should reach Infrahub only if sw1 is deleted there.
 
-* If the plan deletes sw1, the cable's update and the delete depend on each other. They are applied, held for approval,
-  proposed or skipped together.
+* If the plan deletes sw1, the cable's update and the delete depend on each other. Both are handled alike: they are
+  applied, held for approval, put in a Proposed Change, or skipped.
 * If the delete is in a grace period, is blocked or was rejected, the planner runs again as if the cable's row still had
   the old link and name. The cable's other fields continue to sync in the meantime.
-* If a new switch has the row id that sw1 had, sw1 may only have been renamed. The cable keeps its old link and name
-  until a person has approved or rejected the rename.
+* If a switch with a different name now has the NetBox id of sw1, the change may be a rename rather than a delete. The
+  cable keeps its old link and name until a person has approved or rejected the rename.
 
-Moving a link to another object does not count as an unlink. Removing a link counts only if this sync wants to delete
-the linked object.
+These rules apply only when a link is removed and this sync wants to delete the linked object. They do not apply when a
+link is moved to another object.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Listing the ids and update times of objects is much cheaper than fetching the ob
 such a listing. It then fetches the objects that may have changed, and takes all other objects from the cache. If an
 object is edited between the listing and the fetch, the only cost is that the next read fetches the object again.
 
-If the Infrahub reader is watching for changes (see its ``Watch``), a complete listing can be avoided. The previous
-listing is updated with the most recently changed objects instead.
+If the reader tracks changes with a ``Watch``, it can avoid listing every object. It lists only the most recently
+changed objects, and merges them into the previous listing.
 
 Some changes in Infrahub do not affect an object's update time. ``_is_trackable``, ``_find_peers_of_new_objects`` and
 ``_find_unlinked`` each handle one known case. As a safeguard against unknown cases, the destination is read in full at

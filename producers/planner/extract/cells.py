@@ -5,8 +5,8 @@ text "12" can become a number, and the number 4711 can become text. However, "00
 does not become text, because the source may have written it as 17.10. Such values are left unchanged, and validation
 later reports them as errors in their rows.
 
-Decimal numbers from YAML files are an exception. The YAML reader keeps a value such as 17.10 as text. If the reader
-returns a number such as 17.9, no digit has been lost, so that number can become text.
+Decimal numbers from YAML files are an exception. The YAML reader returns a number only if no digit is lost: 17.9 is
+read as a number, but 17.10 is read as text. A decimal number from YAML can therefore safely become text.
 
 Two notations are parsed before the conversion: comma-separated lists in CSV cells, and Python literals in the output of
 transforms. Other text is not parsed in this way, so "Acme, Inc." remains one name. The field's ``values`` option then

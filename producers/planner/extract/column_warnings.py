@@ -5,7 +5,8 @@ There are four warnings:
 * No row has the column.
 * The column appears to contain a secret.
 * A transform replaces values in the column with null.
-* Values match the schema's pattern only partly, so Infrahub would refuse to merge a branch that contains them.
+* The regular expression in the schema matches only part of a value. Infrahub would refuse to merge a branch that
+  contains such a value.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Handles unknown choices in dropdowns that repeat the name of a linked object, such as a device's role.
+"""Handles a missing dropdown option when the same source value is mapped to both a dropdown and a link.
 
 Suppose that a mapping writes NetBox's role both to a dropdown and to a link::
 

@@ -1,4 +1,4 @@
-"""Leaves out the parts of a configuration that depend on a schema extension that Infrahub has not loaded yet.
+"""Leaves new kinds and fields out of a sync until the schema extension has been loaded into Infrahub.
 
 Suppose that ``init --update`` has added three items to both the mapping and the schema extension. These items must
 *wait* until somebody loads the extension into Infrahub::
@@ -7,12 +7,12 @@ Suppose that ``init --update`` has added three items to both the mapping and the
     OrganizationTenant         A new kind                All mapping entries for the kind wait.
     DcimDevice.tenant          A link to the new kind    The field waits.
 
-The sync is planned without the waiting items, so devices continue to be synced. If a waiting field is required to
-create an object, as an identifier is, then the whole mapping entry waits.
+The sync is planned without the waiting items, so devices continue to be synced. If objects cannot be created without a
+waiting field, such as an identifier, then the whole mapping entry waits.
 
 Only new kinds and fields can wait. An item that is in neither Infrahub nor the extension is a mistake in the mapping.
-An item that the ledger has seen before is not new, but has been removed from Infrahub. In both cases, the item stays in
-the configuration, and compiling the mapping reports an error.
+If the ledger has seen a missing item before, somebody has removed that item from Infrahub. In both cases, the item
+stays in the configuration, and compiling the mapping reports an error.
 """
 
 from __future__ import annotations

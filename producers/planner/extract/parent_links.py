@@ -1,11 +1,11 @@
-"""Chooses the mapped links that connect the items of a nested list to their parent.
+"""Chooses the relationships that lead from nested items, such as a device's ports, back to their parent.
 
-If a list is missing from a source row, the planner uses these links to find the list's existing items in Infrahub.
+If a source row lacks a nested list, the planner uses these links to find the items that Infrahub already has.
 
 Suppose that a mapping entry reads addresses with ``for_each: [ports, addresses]``, and has the links ``port: _parent``
-and ``device: _parent._parent``. If a port has no ``addresses`` list, both links can still be read, because the port and
-the device are known. If a device has no ``ports`` list, only the device is known. The ``port`` link could then point to
-any port of that device.
+and ``device: _parent._parent``. If a port has no ``addresses`` list, the planner knows both the port and the device, so
+either link can be used. If a device has no ``ports`` list, the planner knows only the device. A search by the ``port``
+link must then cover every port of that device.
 """
 
 from __future__ import annotations

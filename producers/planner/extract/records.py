@@ -1,8 +1,7 @@
 """Defines the planner's input: a ``SourceRecord`` for each source row, and a ``NodeRecord`` for each Infrahub object.
 
-The records are filled in while the source and the destination are read. Later stages treat them as read-only, with a
-few exceptions. Those stages make duplicate names unique, adjust the spelling of names, set ``row_keys``, and clear the
-row ids of identical rows.
+The records are filled in while the source and the destination are read. Later stages treat them as read-only, except to
+make duplicate names unique, adjust the spelling of names, set ``row_keys``, and clear the row ids of identical rows.
 
 To save memory, records share a single copy of equal strings and of equal link dictionaries.
 """

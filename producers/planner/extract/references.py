@@ -1,9 +1,9 @@
 """Parses the references from a source row to linked objects. A reference is either a row id or a name.
 
-``{"id": 7}`` is always a row id. Plain values have two defaults, which a field's ``reference_by`` option overrides:
+``{"id": 7}`` is always a row id. Unless the field sets ``reference_by``, plain values are interpreted as follows:
 
 * Text is a name.
-* A whole number is a row id, unless the key of the linked kind includes a number, as a VLAN's key does.
+* A whole number is a row id. However, if the linked objects have a number in their key, as VLANs do, it is a name.
 
 The interpretation never depends on which ids or names happen to exist in the source.
 

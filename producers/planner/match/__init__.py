@@ -2,7 +2,8 @@
 
 The main modules run in this order:
 
-1. ``references`` gives each extracted row an identity and resolves its links, using ``identities`` and ``peers``.
+1. ``references`` computes each row's *identity* (its identifying values) and resolves the row's links, using
+   ``identities`` and ``peers``.
 2. ``duplicate_resolution`` and ``duplicates`` handle rows that have the same identity.
 3. ``matcher`` pairs rows with nodes, using ``row_ids`` and ``renames``.
 4. If the destination is a branch, ``missing_nodes`` skips the rows whose objects exist only on the default branch.

@@ -4,15 +4,15 @@ Suppose that row 17, the device sw1, disappears from the source while a Proposed
 postponed until the next Proposed Change, so the event log does not show that the row is gone. If the source then gives
 the id 17 to a new device sw9, sw1 appears to have been renamed to sw9.
 
-To detect this case, the sync records sw1 as *missed* when the row disappears, even if the plan is never applied.
-``renames`` makes the rename of a missed object wait for approval.
+To detect this case, the sync records sw1 as *missed* when the row disappears, even if the plan is never applied. Any
+later rename of a missed object must wait for approval (see the module ``renames``).
 
 The record includes a *fingerprint*, which is a hash of the key and row id that the ledger has for the object. The
 record is ignored once that key or row id changes, for example because a person has approved the rename.
 
-A revert can recreate a deleted object. The object gets its old row id back, even though that row had disappeared. The
-object also gets a new Infrahub id, so earlier records do not apply to it. A recreated object therefore counts as missed
-until a sync finds its row and records the object as ``_FOUND``.
+A revert can recreate a deleted object. The object gets its old row id back, although the source may have reused that
+id. The object also gets a new Infrahub id, so the record that marked it as missed no longer applies. To be safe, every
+recreated object counts as missed until a sync finds its row and records the object as ``_FOUND``.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
-"""Prepares the objects of a document or a revert for the planning pipeline (ADR 0031).
+"""Prepares objects for planning when they come from a hand-written document or from ``revert`` (ADR 0031).
 
 A sync has to match source rows with Infrahub objects. Documents and reverts need no matching here, because they declare
-each object by id. However, the pipeline also needs a mapping, and an identity for each object. This module derives the
-mapping and the identities from the schema. It returns a ``Matches`` object, so the remaining stages work as they do for
-a sync.
+each object by id. However, the pipeline also needs a mapping, and the identifying values (the identity) of each object.
+This module derives the mapping and the identities from the schema. It returns a ``Matches`` object, so the remaining
+stages work as they do for a sync.
 
 A plan normally identifies an object by its key. For example, the key of an interface is its device and its name. Some
 objects, such as cables, have no key or an ambiguous key. The plan identifies such an object by its Infrahub id, or by a

@@ -2,16 +2,16 @@
 
 A cable without a label is named after the ports that it connects. If sw1 is removed from the source, the cable
 ``sw1:eth0 <-> sw2:eth0`` is renamed to ``sw2:eth0``. If sw2 is removed too, the cable is named after its row id:
-``#17``. One mapping expression produces both these generated names and the labels that people enter. The mapping
-therefore does not show why a name changed, so this module compares the words of the old and new names.
+``#17``. The same mapping expression returns either a cable's label or this generated name. The mapping therefore does
+not show why a name changed, so this module compares the words of the old and new names.
 
-A rename *follows* a removed object (is caused by the removal) in two cases:
+The removal of sw1 counts as the cause of the cable's rename (the rename *follows* sw1) in two cases:
 
-1. The row loses its link to the removed object, and the row's name loses a word of that object's name. In addition, the
-   new name must either add no word except the row id, or mention an object that is still linked in the same field.
-2. A transform computes the row's name. The name loses the whole name of the removed object, and adds no word except the
-   row id. This case needs no link. For example, a power cable is named after its device even if the schema has no power
-   ports.
+1. The cable loses its link to the removed port, and a word of that port's name disappears from the cable's name. If the
+   new name has new words other than the row id, it must also name a port that is still linked in the same field.
+2. A transform computes the cable's name, and the removed object's full name disappears from the result. The new name
+   must have no new words other than the row id. This case needs no link. For example, a power cable is named after its
+   device even if the schema has no power ports to link the cable to.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decides which rows are skipped when rows for different objects have the same identity.
+"""Decides which rows are skipped when rows for different objects have the same identity, such as the same name.
 
 Suppose that device row 1 has been synced as sw1. Somebody adds row 2, a different device that is also called sw1, with
 the ports eth0 and eth9. Later planning stages know objects only by name, so they would attach these ports to the first
@@ -13,12 +13,13 @@ which means that they are skipped until the duplicate is corrected:
 
 A reference to the name sw1 could mean either row, so it is treated as a reference to the waiting row.
 
-Row 2 and its ports also lose their identities, so that they cannot be matched with the objects of row 1. If both rows
-wait, they keep their identities. Otherwise sw1 would appear to have been removed from the source.
+The planner also clears the identities of row 2 and its ports, so that they cannot be matched with the objects of row 1.
+However, if both rows wait, their identities are not cleared. With no row named sw1, the device would appear to have
+been removed from the source.
 
 A duplicate can also involve two sources. Suppose that source A has renamed or deleted sw1, but that change is not
 applied yet. Source B now adds a row sw1 with different values, which probably describes a new device. This row waits
-too. Otherwise the row ids of both sources would be permanently tied to the same Infrahub object.
+too. Otherwise B's new device would be permanently matched with the Infrahub object for A's old device.
 """
 
 from __future__ import annotations

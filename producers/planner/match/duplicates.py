@@ -1,4 +1,4 @@
-"""Merges or reports source rows that have the same identity.
+"""Merges or reports source rows that have the same identity, such as the same name.
 
 Identical rows are merged. For example, a mapping can derive zones from a column of a host list. A thousand hosts in
 three zones produce a thousand zone rows, which are merged into three rows.

@@ -1,4 +1,4 @@
-"""Computes the identity of each source record, which consists of the values of its identifier fields.
+"""Computes each source record's *identity*: the values of the fields that identify the object.
 
 A record's identity includes the identities of its parents. For example, the interface row
 ``{"name": "eth0", "device": {"id": 17}}`` is identified as "eth0 of sw1". Device row 17 must therefore be identified as

@@ -1,4 +1,4 @@
-"""Check that the data which a plan changes has not been edited in Infrahub since planning (ADR 0008).
+"""Check that nobody has edited a plan's affected data in Infrahub since planning (ADR 0008).
 
 A plan that passes this check is called *fresh*.
 

@@ -7,9 +7,9 @@ since gained ``eth1``, if ``eth0`` has a new description, or if a cable now refe
 The check ignores links that the plan itself removes with an update or another delete. It also ignores Infrahub
 artifacts, such as the rendered configuration of ``sw1``, which may appear, change or disappear.
 
-In this module, the *graph* is the current state of the affected objects in Infrahub. ``graph.links`` determines what a
-delete would remove and unlink. A check may remove links from the graph to simulate the plan's earlier operations.
-``graph.objects`` is never modified, and is compared with the reviewed objects.
+In this module, the *graph* is the current state of the affected objects in Infrahub. The check uses ``graph.links`` to
+work out what a delete would remove and unlink. It may first drop some of these links, to simulate the plan's earlier
+operations. The check compares ``graph.objects`` with the reviewed objects, and never modifies ``graph.objects``.
 """
 
 from __future__ import annotations

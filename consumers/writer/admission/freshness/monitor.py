@@ -4,8 +4,8 @@ The whole plan is checked before the first write. During a long run, that result
 operations is therefore checked again when the run reaches the batch, and each delete is checked just before it is sent.
 For example, in a plan of 1,000 updates, operations 200 to 399 are checked again after operation 199 is applied.
 
-A source may write only certain kinds of objects (its *scope*). Relationships that could lead to any other kind are also
-read again for each batch, even if freshness checks are turned off.
+A source can be restricted to certain kinds of objects (its *scope*). Before each batch, the writer also checks that the
+batch would not change a link to an object outside that scope. This check runs even if freshness checks are turned off.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Verify the old values and names in a plan, so that the recorded history can be trusted (ADR 0054).
 
-The check for edits since planning compares objects by id, so a plan can pass that check and still contain wrong names.
+The writer looks up objects by id when it checks for recent edits, so a plan with wrong names can pass that check.
 Suppose that a hand-made plan appears to move the device ``lab-1`` out of the site ``attic``, but uses the ids of the
 device ``core-1`` and the site ``ams``. The plan is applied. The ledger records that the device's real name was
-``core-1``, and marks the old value of ``site`` as unchecked.
+``core-1``, and that the old site given in the plan, ``attic``, is unverified.
 
 This module never refuses a plan, because a mismatch can be harmless. For example, somebody may have renamed the object
 or its parent since planning.

@@ -2,11 +2,11 @@
 
 Suppose that a plan changes an interface's MTU from 1500 (the *observed* value) to 9000 (the *desired* value). The plan
 is *fresh* while the MTU has either value, and *stale* if somebody has set the MTU to 1400. The plan is also stale if
-the interface has been deleted. The same is true if the plan gives the interface a new key, such as a name, and another
-object has taken that key.
+the interface has been deleted. A plan that changes the interface's key, such as its name, is stale if another object
+has since taken the new key.
 
-A create is sent as an upsert, so it would overwrite an existing node with the same key. Such a node is compared in the
-same way, with None as the observed value of every field.
+A create is sent as an upsert, so it would overwrite an existing node with the same key. If such a node exists, each
+field that the create writes must be empty or already have the desired value.
 """
 
 from __future__ import annotations
