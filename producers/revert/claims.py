@@ -9,9 +9,9 @@ adjusts the claims as follows:
 - Changes that later runs made to the claim are kept.
 - If the revert cannot write an object, the claim on that object stays unchanged.
 
-The ledger also records each field's *baseline*, the value that apply-ledger last wrote or confirmed. A value that
-differs from the baseline is a manual edit. If the run overwrote or deleted a manual edit, the revert restores the
-earlier baseline too. The restored value is then recognized as a manual edit again.
+The ledger also records each field's *baseline*, the value that apply-ledger last wrote to Infrahub or found to be
+already correct. A value that differs from the baseline is a manual edit. If the run overwrote or deleted a manual edit,
+the revert restores the earlier baseline too. The restored value is then recognized as a manual edit again.
 """
 
 from __future__ import annotations

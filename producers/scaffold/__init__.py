@@ -13,7 +13,7 @@ The package uses these terms:
 * A *field* is an attribute or a relationship of a kind in Infrahub.
 * An *entry* is the part of the configuration that maps one table to one kind.
 * An *enrichment* is a table that describes objects which already exist in Infrahub. Its entry only updates them.
-* A *placeholder* is an object that the source does not have. It is created because the schema requires a peer.
+* A *placeholder* is an object that the source does not have. It is created only to fill a mandatory relationship.
 * *Duplicates* are rows that have the same value for one of the schema's keys. To *qualify* their names is to make the
   names unique, for example by adding the site.
 """

@@ -1,7 +1,8 @@
 """Choose the source column for each attribute in a generated mapping.
 
-An attribute is mapped to the first column that has a matching name and whose values ``conversions`` can convert. For
-example, the attribute ``serial_number`` is mapped to NetBox's column ``serial``.
+An attribute is mapped to the first column that has a matching name and suitable values. The ``conversions`` module
+decides whether the values are suitable. For example, the attribute ``serial_number`` is mapped to NetBox's column
+``serial``.
 
 The source may lack values for a mandatory attribute. The attribute is then filled with the object's name, or with a
 placeholder such as "unknown". If neither is suitable, the rows without a value are filtered out.

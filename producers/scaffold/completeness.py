@@ -1,7 +1,7 @@
 """Count how many of a source's values and links a plan delivers to Infrahub.
 
-A *value* is a cell that holds data. Ids, counters, false flags and text that means "unknown" are not counted. If a
-value refers to other rows, each reference also counts as one *link*.
+A *value* is a cell that holds data. Ids, counters, booleans that are false, and text that means "unknown" are not
+counted. If a value refers to other rows, each reference also counts as one *link*.
 
 A mapping can read a value and still lose it, as these expressions do:
 
@@ -10,8 +10,8 @@ A mapping can read a value and still lose it, as these expressions do:
     {{ site.slug ~ '/' ~ name }}        The site becomes part of the name, but the object is not linked to the site.
 
 A link therefore counts as delivered only if a field in the plan refers to the linked object or holds that object's
-name. Any other value counts as delivered if it affects the data that the plan gives to a field. Placeholders and
-defaults do not count as delivered.
+name. Any other value counts as delivered if some field in the plan would be different without that value. Placeholders
+and defaults do not count as delivered.
 """
 
 from __future__ import annotations

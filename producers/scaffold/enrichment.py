@@ -6,9 +6,9 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
     {"site": "fra", "sysName": "sw2", "serial": "A2", "ports": []}
     {"site": "lon", "sysName": "printer", "serial": "P1", "ports": []}
 
-1. The first step finds the kind that the rows describe. The heading ``sysName`` marks the name of each row's object, so
-   ``site`` is only a link. Two of the three names match existing devices. That is a majority, so the file enriches
-   devices.
+1. The first step finds the kind that the rows describe. The heading ``sysName`` is recognised as the column of object
+   names. The rows are therefore not mistaken for sites, although ``ams`` is an existing site. Two of the three names
+   match existing devices. That is a majority, so the file enriches devices.
 2. The next step chooses the column that identifies the devices. If several columns name the same devices, the column
    with the most matches is used.
 3. An interface is identified by its device and its name. The items of ``ports`` are therefore compared with the

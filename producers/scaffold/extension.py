@@ -10,8 +10,8 @@ Suppose that NetBox has rear ports, and that Infrahub's schema has devices and c
    :func:`propose_ends` then adds the missing side.
 4. :func:`propose_fields` adds a field, to a new or an existing kind, for each column whose data would still be lost.
    Commonly used columns such as ``asset_tag`` get a field even while they are empty, so that later values are synced
-   without a schema change. For the same reason, lists that users can extend do not become dropdowns: a role becomes a
-   relationship, and a custom selection field becomes text.
+   without a schema change. Roles become relationships and custom selection fields become text, because a dropdown would
+   need a schema change for every new option.
 5. The pipeline drafts the mapping again, and :func:`complete_extension` adds the dropdown choices that it needs.
 
 After the extension is loaded into Infrahub, the schema can hold all of this data, so a second run proposes nothing.

@@ -1,14 +1,14 @@
 """Choose the source columns for each relationship in a generated mapping.
 
-A *link* is a column that refers to other objects, which are called *peers*. A link fills a relationship if their names
-match and the relationship allows the kind of the peers. For example, a device's ``location`` is mapped to ``rack or
-location or site``. These links are ordered from the most specific to the least specific, and the first link with a
-value is used. In a file, such a column holds only the peer's name or id (see ``sheets``).
+A *link* is a column that refers to other objects, which are called *peers*. A link is mapped to a relationship with a
+matching name, provided that the relationship can point to those peers. For example, a device's ``location`` is mapped
+to ``rack or location or site``. These links are ordered from the most specific to the least specific, and the first
+link with a value is used. In a file, such a column holds only the peer's name or id (see ``sheets``).
 
 A link can also be matched through the reverse relationship. Suppose that the schema gives interfaces the relationship
-``ip_addresses``, and that the source links each address to an interface. That link fills the reverse of
-``ip_addresses``, regardless of the reverse relationship's name. If the schema has no reverse relationship,
-``extension`` adds one.
+``ip_addresses``, and that the source links each address to an interface. That link is mapped to the other side of
+``ip_addresses``: the relationship from an address to its interface, whatever that relationship is called. If the schema
+has no reverse relationship, ``extension`` adds one.
 
 If a relationship is mandatory but some rows may have no peer, the generated schema extension makes the relationship
 optional. Where that is not possible, those rows are linked to a placeholder object, or are filtered out. For a file, a

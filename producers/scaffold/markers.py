@@ -1,7 +1,8 @@
 """Distinguish real values in a file from *markers*, which are cells such as ``N/A`` that mean "unknown".
 
 The ``na_values`` setting lists the markers for all columns. In some columns, the same text is a real value, such as the
-floor -1 or the status "unknown". The generated field then lists that text under ``values``, so that it is kept.
+floor -1 or the status "unknown". To keep such a value, ``init`` lists it in the ``values`` setting of that column's
+mapping.
 
 ``init --update`` never adds ``na_values``, because the setting would also affect the fields that are already mapped. If
 the configuration has no ``na_values``, each new field gets a transform instead, such as ``{{ Notes | trim_text |

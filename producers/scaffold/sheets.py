@@ -7,9 +7,9 @@ needs a manufacturer. The source is a single file with these rows::
     sw1,AMS,R1,Acme,X100
     sw2,FRA,,Acme,X100
 
-1. A column fills a relationship if it is named after the relationship, or after a kind that the relationship allows.
-   ``Type`` fills ``device_type``. ``Rack`` and ``Site`` both fill ``location``, and the most specific non-empty column
-   is used.
+1. A column is mapped to a relationship if the heading names either the relationship or a kind that the relationship can
+   point to. ``Type`` fills ``device_type``. ``Rack`` and ``Site`` both fill ``location``, and the most specific
+   non-empty column is used.
 2. Sites, racks, manufacturers and device types have no file of their own. Each of these kinds gets a mapping entry that
    reads the device rows and creates one object for each distinct name.
 3. The parent of each such object comes from the same row: a rack gets its site, and a device type gets its

@@ -1,8 +1,8 @@
 """Generate a site's placeholder from the site's own row, so that renaming the site also renames the placeholder.
 
 A placeholder is an object that exists only to fill a mandatory relationship. Suppose that the schema requires a group
-for each VLAN. ``links`` then drafts a mapping entry that reads the ungrouped VLANs, and names a group after each VLAN's
-site::
+for each VLAN. The ``links`` module then drafts a mapping entry that reads the ungrouped VLANs, and names a group after
+each VLAN's site::
 
     ipam.vlans    'site-' ~ site.name if site else 'global'
 

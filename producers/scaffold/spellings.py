@@ -7,8 +7,8 @@ would rename the group or create a duplicate.
 The following rules are applied in order, until one spelling remains:
 
 1. If a configuration is being updated, keep the spelling that it already uses.
-2. Prefer the spelling that matches the most values in Infrahub. If an older and a current spelling match equally many
-   objects, but not the same objects, prefer the older spelling. This source is assumed to have created those objects.
+2. Prefer the spelling that matches the most values in Infrahub. In a tie, prefer an older spelling if it matches a
+   value that the current spelling misses. That value was probably synced with an earlier release.
 3. Prefer the spelling that produces the fewest values that violate the schema.
 4. Prefer a current spelling to an older one, and then the spelling that produces the most distinct values.
 5. Use the first of the remaining spellings.

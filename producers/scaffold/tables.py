@@ -11,7 +11,8 @@ completed from the source's OpenAPI document. In the example, each table has the
 * the custom fields of interfaces
 
 Columns that may hold a secret are never listed. Some tables, such as contacts, are mapped only if the user asks for
-them. Until then, links to those tables are not listed either, because a contact's name would be synced as text.
+them. Until then, links to those tables are not listed either, because such a link would copy the contact's name into a
+text field in Infrahub.
 """
 
 from __future__ import annotations

@@ -13,9 +13,10 @@ A           edited      A or B      The edit stays. B is reported.
 A           A           absent      A stays.
 ==========  ==========  ==========  =============================================
 
-The last rule keeps the mapping of an endpoint that is currently empty. It also keeps the parts of a schema extension
-that are no longer generated because Infrahub has loaded them. Filters and transforms are the exception: they are
-removed when they are no longer needed. If there is no base, everything in the current file counts as the user's edit.
+The last rule keeps the mapping of an endpoint that is currently empty. The rule also preserves a schema extension after
+it is loaded, when ``init`` no longer generates its fields because Infrahub already has them. Filters and transforms are
+the exception: they are removed when they are no longer needed. If there is no base, everything in the current file
+counts as the user's edit.
 
 The source may return fewer rows than before, for example during a pilot with one site. The newly generated mapping
 could then handle fewer values than the base. To prevent this, ``retain_known`` first copies the missing values from the
@@ -23,8 +24,8 @@ base. If the base has ``{'A': 'a'}.get(tier)`` and the new file has ``{'B': 'b'}
 A and B.
 
 An old expression is replaced only if the new expression uses all the same columns, values and functions, and adds more.
-Expressions from earlier releases that translate values or test for "unknown" are therefore kept. A field with such an
-expression gets a ``values`` table only for the values that the expression does not translate.
+For example, earlier releases translated values with an expression, whereas ``init`` now generates a ``values`` table.
+The old expression is kept, and the table lists only the values that the expression does not translate.
 """
 
 from __future__ import annotations

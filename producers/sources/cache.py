@@ -4,18 +4,18 @@ The change log lists the objects that have changed since the previous read. Thei
 every row that embeds a changed object. For example, renaming a site also refreshes the site's devices. All other rows
 come from the cache file.
 
-An endpoint is read in full if the changes may have unlogged effects, which the module ``side_effects`` lists. An
-endpoint is also read in full if the resulting number of rows differs from the server's count. To save requests, NetBox
-is asked for a count only if the endpoint has a filter or may be affected by a logged change. If NetBox's permissions
-have changed since the previous read, every endpoint is counted.
+Some changes affect other rows without a log entry (see ``side_effects``). An endpoint that may contain such rows is
+read in full. An endpoint is also read in full if the resulting number of rows differs from the server's count. To save
+requests, NetBox is asked for a count only if the endpoint has a filter or may be affected by a logged change. If
+NetBox's permissions have changed since the previous read, every endpoint is counted.
 
 The cache file stores the rows together with a *cursor*, which marks a position in the change log. Every read returns
 all rows, not just the changed rows, so no change is lost if a plan fails or is never applied. The cursor is read before
 the rows. If a row changes between those two steps, the next read simply fetches the row again.
 
 The cursor consists of the time of the newest log entry and the number of entries up to that time. A slow transaction
-can later add an entry with an older time. That entry changes the number, which forces a full read. Rereading the last
-few minutes of the log instead would be safe only if the source's transactions had a time limit.
+can later add an entry with an older time. That entry changes the number, which forces a full read. Rereading only the
+last few minutes of the log would not be safe, because a transaction can take any length of time.
 """
 
 from __future__ import annotations

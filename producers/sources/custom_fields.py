@@ -8,9 +8,9 @@ the second::
     {"custom_fields": {"cost_center": "CC-7", "ilo_pw": "ab"}, "rack": {"url": ..., "custom_fields": {"pin": "12"}}}
     {"custom_fields": {"cost_center": "CC-7", "ilo_pw": null}, "rack": {"url": ..., "custom_fields": {"pin": null}}}
 
-The unused fields are set to null instead of being removed, so that ``custom_fields`` does not become empty. A mapping
-reads any key of an empty object as null. If the server stopped sending ``cost_center``, an empty object would therefore
-make the sync clear the cost center in Infrahub.
+The unused fields are set to null instead of being removed, so that ``custom_fields`` does not become empty. This
+matters if the server stops sending ``cost_center``. A mapping treats every key of an empty dictionary as null, so the
+sync would clear the cost center in Infrahub.
 
 If it is unclear whether the mapping reads a value, the value is kept. Clearing a value that is in use would make the
 sync write wrong data.

@@ -7,15 +7,16 @@ mapping reads the ``ports`` of each device and the ``addresses`` of each port, a
     {"name": "sw2", "ports": []}
 
 The ports of sw2 count as removed from the source. The ports of sw1 and their addresses are *protected*: they are not
-deleted, the source keeps ownership of them, and their row ids are not recorded as absent. Their values are treated like
-any other missing data.
+deleted, and the source keeps ownership of them. The ledger marks their values as missing from the source, but does not
+record that their rows have disappeared.
 
 The ports of sw1 are found through their link to the device. If the mapping has no such link, any port could belong to
 sw1. All ports without a source row are then protected.
 
-A CSV row with shifted cells could describe any object, because even its identifier is unreliable. Each mapping entry
-that reads the file therefore protects all of its objects that have no row. The shifted row is reported as a problem. In
-this case, the ledger does not mark the values of the protected objects as missing from the source.
+The same protection applies if a CSV row has its cells shifted into the wrong columns. Such a row could describe any
+object, because even its identifier is unreliable. Every object that was synced from the file and now has no row is
+therefore protected. The shifted row is reported as a problem. In this case, the ledger does not mark the values of the
+protected objects as missing from the source.
 """
 
 from __future__ import annotations

@@ -2,11 +2,11 @@
 
 A row for the device sw1 looks new if the destination does not have that device. Two cases need special handling:
 
-* A person has deleted sw1 in Infrahub. The plan creates the device again, and ``drift`` reports that the create undoes
-  a manual edit.
-* The destination is a branch, and sw1 was added to the default branch after the destination branch was created. A
-  second create would either fail in the middle of the run, or produce a duplicate when the branch is merged. The row is
-  therefore skipped until the branch is rebased.
+* A person has deleted sw1 in Infrahub. The plan creates the device again, and the ``drift`` module reports that the
+  plan undoes a manual edit.
+* The destination is a branch, and sw1 was added to the default branch after the destination branch was created.
+  Creating sw1 on the destination branch too would either fail in the middle of the run, or produce a duplicate when the
+  branch is merged. The row is therefore skipped until the branch is rebased.
 
 In the second case, a row that renames another device to sw1 is skipped too.
 """

@@ -6,8 +6,8 @@ specifies, and "sw1 #2", from its row id.
 
 Each row gets a name that no other object has. The first rule that applies decides:
 
-1. The row keeps the name under which the ledger knows it. Row 1 therefore stays "sw1". A qualified name is also kept,
-   even after the duplicate has been removed.
+1. A row that was synced before keeps the name that is recorded in the ledger. Row 1 therefore stays "sw1". A qualified
+   name is also kept, even after the duplicate has been removed.
 2. If an Infrahub object already has one of the possible names, the row takes that name, so that the object is not
    created again. If several rows compete, the row that is most similar to the object wins.
 3. The row takes its plain name, unless another row or an object of a different kind has that name too.
@@ -15,9 +15,9 @@ Each row gets a name that no other object has. The first rule that applies decid
 
 If no name is free, the row keeps its plain name, and ``duplicate_resolution`` reports the duplicate.
 
-In a spreadsheet, one row can produce both a device and the rack that the device refers to by name. The rack's record is
-called *derived*, even if a filter excludes the device. All derived records for one rack get the same name, and the
-devices' references are updated to that name.
+In a spreadsheet of devices, a column can name each device's rack. Every row then produces a record for the device and a
+*derived* record for the rack. All derived records for one rack get the same name, and the devices then refer to the
+rack by that name.
 
 A derived record never takes the name of an Infrahub object that has a different parent. Otherwise a new rack R1 would
 match the rack R1 of another site, and the plan would move that rack with all of its contents.

@@ -3,12 +3,13 @@
 If row 17 was called sw1 and is now called sw2, its object is renamed. The matcher calls three functions in order:
 
 1. :func:`find_renames` lists the renamed rows.
-2. :func:`free_new_keys` deals with any other object that is currently called sw2.
+2. :func:`free_new_keys` checks whether another object is already called sw2, and whether that name can be freed.
 3. :func:`hold_doubtful_keys` makes a change wait for approval if its new key looks accidental.
 
-If a row is matched with the wrong object, the resulting rename often cannot be written, so the row is skipped. A person
-must still be able to reject the wrong match. :func:`claim_doubted_keys` therefore plans a change that only records the
-row's key and id in the ledger. The person can approve or reject that change instead of the rename.
+Suppose that row 17 was matched with the wrong object. A person would normally correct the match by rejecting the
+rename. However, such a rename is often impossible, so the row is skipped and there is no rename to reject.
+:func:`claim_doubted_keys` therefore plans a substitute change, which only records the row's key and id in the ledger.
+The person can approve or reject the substitute.
 """
 
 from __future__ import annotations

@@ -7,13 +7,16 @@ address.
 
 A recorded id can become unreliable in three ways:
 
-* The source's address changes. The recorded ids are still trusted if the rows show that it is the same system.
-* A row gets a new id while the row is being skipped. The recorded id is updated, although the rest of the row is not
-  recorded.
-* The source is rebuilt, and assigns the old ids to different rows. These rows appear to be renamed, and ``renames``
-  makes the renames wait for approval. If a person rejects the renames, the old ids become *distrusted*. The rows are
-  then matched by key until their new ids are recorded. Matching uses the keys from the rejected plan, so a row still
-  finds its object if the row is renamed in the meantime.
+* The source's address changes. The recorded ids are still trusted if most rows have kept both their id and their key.
+* The id of sw1 changes from 17 to 42 while its row is invalid. A later row with the id 17 would then look like a rename
+  of sw1. To prevent this, the plan replaces or clears the recorded id, even though the row is skipped.
+* The source is rebuilt, and assigns the old ids to different rows. The objects then appear to have been renamed, and
+  these renames wait for approval. If a person rejects the renames, the old ids become *distrusted*. The rows are then
+  matched by key until their new ids are recorded.
+
+A rejection also shows which object a row really describes. If row 17 is called sw2 in the rejected plan, the row
+belongs to the existing device sw2. The row still matches that device if the source renames the row to sw3 before the
+new ids are recorded.
 """
 
 from __future__ import annotations

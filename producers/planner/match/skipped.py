@@ -2,9 +2,9 @@
 
 * Any Infrahub object that the skipped row might describe is left unchanged. An invalid row does not mean that its
   object has been removed from the source.
-* Another row may have an optional link to an object whose create or rename is skipped. That row is still planned, but
-  without the link. The link's field is marked as incomplete, so the field's existing links are kept, both in Infrahub
-  and in the ledger.
+* Suppose that the skipped row would have created or renamed a tag. A device with an optional link to that tag is still
+  synced, but the link is left out. The device's list of tags is then incomplete, so its existing tags are kept, both in
+  Infrahub and in the ledger.
 """
 
 from __future__ import annotations

@@ -12,7 +12,7 @@ If the row of fra is invalid, ordering takes two attempts:
 1. The move of sw1 depends on fra, so it is skipped before the first attempt.
 2. The first attempt finds that ams cannot be deleted, because sw1 stays there. So lon cannot take the unique value. The
    attempt returns this *obstacle* instead of an order.
-3. The write of lon is skipped, together with all rows that depend on it. The second attempt orders any remaining
+3. The update of lon is skipped, together with all rows that depend on it. The second attempt orders any remaining
    changes.
 
 :func:`_attempt_order` makes one attempt, and has no side effects. :func:`order_changes` calls it in a loop. Every

@@ -15,14 +15,14 @@ picks a field to *defer*. The ``steps`` module then splits the affected write in
 *step* that writes the deferred field. The graph is then sorted again.
 
 A key field cannot be deferred. If sw1 and sw2 swap their names, ``steps`` adds a *temporary rename* of sw1 before the
-graph is sorted. This frees the old name for sw2, which is called the *key taker*.
+graph is sorted. The other device can then take the name sw1. The code calls that device the *key taker*.
 
 The graph is built from three inputs:
 
 * A *draft* is a planned create or update.
 * A *recorded* delete is listed in the plan, but is not sent to Infrahub.
-* An *executed* delete is sent to Infrahub. It is in the graph only if a write waits for it. The other executed deletes
-  run last.
+* An *executed* delete is sent to Infrahub. The graph includes only the executed deletes that a write must wait for. The
+  other executed deletes run last.
 
 The functions in this module never modify a graph that is passed to them.
 """

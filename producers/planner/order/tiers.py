@@ -6,8 +6,8 @@ Every other vertex is one tier higher than its highest dependency.
 Cycles are handled deterministically, by the first of these methods that works:
 
 1. Drop the *soft* edges of the cycle, which are only preferences.
-2. *Defer* a field, if the field allows that. Each edge is labelled with the field that causes it, and deferring a field
-   removes its edges. The caller must write the field later.
+2. *Defer* a field, which the caller must then write later. Each edge is labelled with the field that causes the
+   dependency, and the edges of a deferred field are removed. Not every field can be deferred.
 3. Report the cycle to the caller.
 """
 

@@ -4,17 +4,19 @@ A *claim* is the ledger's record of the values and links that a source has given
 claims from the planned rows, and compares them with the recorded claims. The writer records the differences when it
 applies the plan.
 
-This stage runs last, when all skipped rows are known. A skipped row must not gain or lose ownership of anything.
+This stage runs last, when all skipped rows are known. The source must not gain or lose ownership of anything because of
+a skipped row.
 
-A claim can contain more than the object's own row. If the row of a site lists device sw1, the claim on sw1 includes the
-``site`` field. The ``unstated`` module also adds earlier values that are merely missing from the current data.
+A claim can include values from the rows of other objects. If the row of a site lists device sw1, the claim on sw1
+includes the device's ``site`` field. A claim also keeps an earlier value if the current value is unknown, for example
+because the cell says N/A (see ``unstated``).
 
 An error in a row does not mean that the source has removed a value. Earlier claims are therefore kept in three cases:
 
 * If a row has a value that is not among a dropdown's choices, the source still claims the field's earlier value
   (:func:`_keep_earlier_values`).
-* If a row has an invalid link in a field, the source still claims its earlier links that remain in that field
-  (:func:`_list_staying_peers`).
+* If one of a row's links is invalid, the source still claims the links that it supplied earlier for that field,
+  provided that they stay in Infrahub (:func:`_list_staying_peers`).
 * If the plan skips the change to an object, the source keeps every claim that came from the object's row
   (:func:`_carry_over`). Such an object is called *untouched*.
 """

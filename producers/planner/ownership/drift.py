@@ -17,11 +17,11 @@ default for that attribute is therefore ``keep`` until the source has a value. T
 so the kept serial continues to count as a manual edit.
 
 If another source owns the field, the policies of both sources apply, and the more cautious result wins. Null values and
-lists have no owner. For such a field, the planner applies the policy of every source that maps the field or has
-released ownership of its value.
+lists have no owner. For such a field, the planner applies the policy of every source that maps the field. If a source
+has released ownership of the value, its policy applies too.
 
-A document asks for each value explicitly. So where a sync would keep the edit, a document's write waits for approval
-instead.
+A hand-written YAML document sets each value deliberately. If the policy is to keep an edit, the document's value is
+therefore submitted for approval instead of being skipped.
 
 A ``create_only`` field of an existing object is never overwritten. An edit that a person has chosen to keep is not
 overwritten either (see ``kept_edits``).

@@ -1,17 +1,18 @@
 """Detect whether a write would undo a manual edit in Infrahub (ADR 0048).
 
-The *baseline* of a field is the last value that apply-ledger wrote or confirmed in Infrahub. A field that differs from
-its baseline was edited manually. Suppose that a run wrote the serial ``A`` to device sw1, and that Infrahub now has
-``B``. Writing ``A`` again *repairs* the edit, and writing a new value ``C`` *replaces* the edit. If Infrahub still had
-``A``, writing ``C`` would be an ordinary update.
+The *baseline* of a field is the last value that apply-ledger wrote to Infrahub, or found to be already correct there. A
+field that differs from its baseline was edited manually. Suppose that a run wrote the serial ``A`` to device sw1, and
+that Infrahub now has ``B``. Writing ``A`` again *repairs* the edit, and writing a new value ``C`` *replaces* the edit.
+If Infrahub still had ``A``, writing ``C`` would be an ordinary update.
 
-The ledger does not record a source's blank cells, so a field without a baseline is expected to be empty. The exception
-is an existing object that the source syncs for the first time, or *adopts*. Overwriting the values of that object is an
-ordinary update. Writing a blank is classified separately, because it would *erase* a value that somebody has set.
+The ledger does not record a source's blank cells, so a field without a baseline is expected to be empty. This rule does
+not apply when the source *adopts* an object, which means that it syncs an existing Infrahub object for the first time.
+Overwriting the values of that object is an ordinary update. However, clearing one of its values is classified as
+*erasing* the value.
 
-A link is checked on each side that can point to only one object, because the ledger records the link there. For
-example, the device's ``site`` is checked even if the source maps the site's ``devices``. Many-to-many links, such as
-tags, are checked one link at a time.
+A link has two sides, such as a device's ``site`` and the site's ``devices``. The ledger records the link on each side
+that can point to only one object. The device's ``site`` is therefore checked, even if the source maps the site's
+``devices``. Many-to-many links, such as tags, are checked one link at a time.
 
 A manual edit does not change the baseline, so every sync detects the edit again. The ``drift`` module decides whether
 to overwrite it.

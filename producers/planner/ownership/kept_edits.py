@@ -5,11 +5,11 @@ reviewer chooses "Keep the edit", which rejects the update that would restore ``
 values.
 
 As long as the source has ``A`` and Infrahub has ``B``, the serial is treated as if it had ``on_drift: keep``. The other
-fields of sw1 continue to sync. When either value changes, the rejection ends, and the configured ``on_drift`` policy
-applies again.
+fields of sw1 continue to sync. When either value changes, the reviewer's decision expires, and the configured
+``on_drift`` policy applies again.
 
-A reviewer can also keep the manual deletion of sw1. The plan then skips the row of sw1, the ports that depend on sw1,
-and the links to sw1.
+If somebody has deleted sw1 in Infrahub, a reviewer can also choose to leave it deleted. The plan then skips the row of
+sw1, the ports that depend on sw1, and the links to sw1.
 """
 
 from __future__ import annotations

@@ -1,15 +1,15 @@
-"""Keep the links in Infrahub that are missing from a row, but that this source is not allowed to remove.
+"""Keep the existing links that this source does not list, but is not allowed to remove.
 
 A write replaces a whole list of linked objects, which Infrahub calls *peers*. The write must therefore include every
 peer that should stay. A peer that is missing from the row stays in four cases:
 
-1. Another source currently supplies the link, or the link came only from other sources in the past. For example,
-   another source has added a tag to a device.
+1. Another source supplies the link, or only other sources have supplied it in the past. For example, another source has
+   added a tag to a device.
 2. The mapping never puts this kind of peer into the list, and the peer's own row does not remove the link.
 3. The row's list contains a name that cannot be resolved. That name may be a misspelling of this peer.
 4. The mapping entry is ``update_only``, and this source did not supply the link.
 
-The write also restores a many-to-many link that another source lists, if the link has disappeared from Infrahub.
+If another source supplies a many-to-many link that has disappeared from Infrahub, the write also restores that link.
 
 A field that has only one peer needs no such handling. Its link stays if the ``conflicts`` module has left the field out
 of the write. The code calls such a field *withheld*.

@@ -19,9 +19,9 @@ A *claim* is the ledger's record of the values that a source has given an object
 and is marked as unstated. A cleared or released value is removed from the claim. If the value remains in Infrahub, the
 ledger remembers it as a value that this source has released.
 
-A cleared value remains in Infrahub if another source still supplies it. The plan then *retracts* the value, so that the
-ledger no longer attributes the value to this source. Without the retraction, the same blank cell would clear the value
-later, when the other source stopped supplying it.
+Suppose that the spreadsheet's cell becomes blank while NetBox supplies the same serial. The serial remains in Infrahub,
+and the plan *retracts* it: the ledger no longer attributes the serial to the spreadsheet. Without the retraction, the
+old blank cell would clear the serial as soon as NetBox stopped supplying it.
 """
 
 from __future__ import annotations

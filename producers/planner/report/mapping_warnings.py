@@ -12,9 +12,9 @@ passes its rows to a :class:`ColumnMonitor`, which warns that ``init --update`` 
 works in three steps:
 
 1. It reads the lock file to learn which columns ``init`` saw. Without a usable lock file, nothing is monitored.
-2. It looks for two types of column in the rows. A *filled* column was empty or unknown, and now has a value. An
-   *outgrown* column is mapped, but now has a value that does not fit the Infrahub field. An incremental read returns
-   only the changed rows, so the monitor also reuses the findings of earlier reads.
+2. It looks for two types of column in the rows. A *filled* column was empty or absent when ``init`` ran, and now has a
+   value. An *outgrown* column is mapped, but now has a value that does not fit the Infrahub field. An incremental read
+   returns only the changed rows, so the monitor also reuses the findings of earlier reads.
 3. It warns about each such column, and names an example row. There is no warning if the user has mapped the column by
    hand or removed it from the mapping. The columns are also listed, without examples, in the sync's status, which is
    used for notifications and metrics.

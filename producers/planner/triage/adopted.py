@@ -5,7 +5,7 @@ Suppose that the adopted switch sw1 has disappeared from the source.
 * By default, sw1 stays in Infrahub. The sync reports the number of such objects, so that they do not go unnoticed.
 * With ``prune_adopted`` in the ``[[sync]]``, the delete of sw1 is planned. It always waits for approval, even if the
   approval rules exempt such deletes.
-* With ``--prune-adopted``, a person has already consented, and sw1 is pruned like any other object.
+* The command-line option ``--prune-adopted`` counts as a person's consent, so sw1 is pruned like any other object.
 """
 
 from __future__ import annotations

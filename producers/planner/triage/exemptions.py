@@ -1,13 +1,13 @@
-"""Stop exempt deletes from removing parts of a device while the device's own delete is undecided (ADR 0032).
+"""Require approval to delete parts of a device while the deletion of the device is undecided (ADR 0032).
 
 The approval rules can exempt some kinds of object, so that they are deleted without approval. Suppose that cables are
 exempt, and that switch sw1 and its cable disappear from a source.
 
 * Usually the plan deletes both. The cable's delete then depends on the switch's delete (see ``containment``), so they
   wait or are rejected together. This module is not involved.
-* Sometimes the plan deletes only the cable. For example, a grace period postpones the delete of sw1, but the cable must
-  be deleted now because a new cable needs the port at its far end. No dependency protects the cable in this case, so
-  this module holds the cable's delete for approval.
+* Sometimes the plan deletes only the cable. For example, the sync may be configured to wait for a grace period before
+  deleting sw1. The cable cannot wait, because a new cable needs the port at the old cable's other end. No dependency
+  protects the cable in this case, so this module holds the cable's delete for approval.
 
 The writer cannot detect the second case, because it does not know which rows have disappeared from the source. However,
 the writer does enforce the approval that the plan asks for.

@@ -11,14 +11,15 @@ For a field, only the objects that had a value are counted. If only six devices 
 is a mass loss, however many devices there are.
 
 A loss can be spread over several syncs. Earlier losses that await approval are still part of the plan, so they are
-counted automatically. Objects whose deletes wait for a grace period are no longer among the plan's changes, so this
-module adds them to the count.
+counted automatically. An object may also have disappeared earlier, and be waiting for a grace period to end before it
+is deleted. The plan has no change for such an object, so this module adds the object to the count.
 
 Values are also lost if many distinct values *collapse* into one. For example, a spreadsheet may round all serials to
 2.10235E+11. In contrast, upgrading eight devices from two software versions to one version is not a loss.
 
-A document loses the objects that are deleted because a ``reconcile`` operation omits them. Objects that a document
-destroys explicitly do not count, because those deletes are intentional (ADR 0030).
+In a hand-written YAML document, a ``reconcile`` operation deletes the objects that it does not list. These objects
+count as lost. Objects that the document deletes explicitly do not count, because those deletes are intentional (ADR
+0030).
 
 Releasing ownership counts as a loss even though it writes nothing, because other sources can then overwrite the
 released fields.

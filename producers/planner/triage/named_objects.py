@@ -8,8 +8,7 @@ The caller then needs to find the object's line in the plan's report. This must 
 name and does not exist in Infrahub. Each line is therefore identified by a *line key*:
 
 1. If the object exists in Infrahub, the key is its Infrahub id.
-2. Otherwise, if the row is skipped and the report identifies it by its position in the source, the key is that
-   position.
+2. Otherwise, if the report lists a skipped row under the row's position in the source, the key is that position.
 3. Otherwise, the key is the id of the operation that would create the object.
 """
 

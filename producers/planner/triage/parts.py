@@ -4,8 +4,8 @@ The *safe plan* is applied immediately, and the *held plan* waits for approval. 
 sw1 needs approval, it goes into the held plan. The interfaces of sw1 depend on the device, so they go there too. All
 other changes go into the safe plan.
 
-Each plan also records the source settings that later syncs are compared with (see ``fingerprints``). In addition, it
-lists the changes from earlier syncs that it cancels or replaces.
+Each plan also records hashes of the source's settings, so that a later sync can detect changed settings (see
+``fingerprints``). If a plan cancels or replaces changes from earlier syncs, the plan lists those changes too.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Skip the changes that must wait because a source can have only one open Proposed Change at a time (ADR 0042).
+"""Postpone changes so that each source has at most one open Proposed Change (ADR 0042).
 
 The changes of a source form a queue. Suppose that an update of device sw1 is in an open Proposed Change, or *proposal*.
 A person has since approved the delete of sw2, and the source now adds sw3. The queue has this order:
@@ -13,11 +13,11 @@ A person has since approved the delete of sw2, and the source now adds sw3. The 
 A delete also waits in two other cases:
 
 * The delete would cascade to an object that has a change in the queue.
-* Another source's open proposal supplies data for the object. If the delete is in a deferred run, other changes can
-  overtake that run until the other proposal is merged or closed.
+* Another source's open proposal supplies data for the object. If the delete is already approved, its whole run waits
+  until that proposal is merged or closed. The waiting run does not block the rest of the queue.
 
-A sync that writes directly to Infrahub also skips these deletes. However, it does not wait for its own source's open
-proposal.
+These two cases also apply to a sync that writes directly to Infrahub. The other changes of such a sync do not wait for
+the source's open proposal.
 
 Branch-agnostic data is shared by all Infrahub branches, so writes to that data cannot be proposed. These writes wait
 for approval, and are then applied directly. A sync can submit only one plan for approval, so other changes that need

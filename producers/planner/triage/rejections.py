@@ -1,4 +1,4 @@
-"""Skip the changes that a person has rejected, and decide whether the remaining differences need attention.
+"""Skip the changes that a person has rejected, and decide how to report them.
 
 Suppose that switch sw1 disappears from the source, and that a person rejects its delete.
 

@@ -2,15 +2,15 @@
 
 Suppose that the source changes location ams from a campus to a room. The plan unlinks the hosts from the campus,
 deletes the campus, creates the room, and links the hosts to the room. If Infrahub denies the delete, the hosts are left
-without a location. A later plan that skips the failed delete therefore links the hosts to the campus again. The old
-links are known from the ledger's ownership records.
+without a location. To repair this, a later plan leaves out the failed deletion, and restores the links from the hosts
+to the campus. The old links are known from the ledger's ownership records.
 
-The links are also restored before the failed delete is submitted for approval again. This can happen after the
-``approve`` or ``apply`` command has failed. An approval can take days, and the hosts would otherwise have no location
-during that time.
+After the ``approve`` or ``apply`` command has failed, the deletion may need a new approval. The links are then restored
+before that approval is requested. An approval can take days, and the hosts would otherwise have no location during that
+time.
 
-Sometimes the restored links would need approval too, for example after Infrahub was restored from a backup. Restoring
-the links first would then save no time, so only the replacement is submitted for approval.
+If restoring the links would itself need approval, the hosts would have to wait anyway. In that case, only the
+replacement is submitted for approval.
 """
 
 from __future__ import annotations

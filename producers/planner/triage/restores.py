@@ -8,9 +8,9 @@ old serial alone could be a manual edit. However, a manual edit cannot cause any
 * Device sw2 has both its old serial and its old update time, as if Tuesday's write had never happened. This sign is
   needed if the planner has not read sw2 since that write.
 
-The writer records the restore in the ledger when it accepts the plan. Until then, the restore is noted in the file
-where the planner saves the update times. Each read overwrites the saved times, so the next read could not detect the
-restore again without this note.
+The writer records the restore in the ledger when it accepts the plan. Until then, the planner must remember the
+restore, because every read of Infrahub overwrites the saved update times that revealed it. The planner therefore adds a
+note to the file that contains those times.
 """
 
 from __future__ import annotations

@@ -4,11 +4,12 @@ A run stops at its first failure, so one bad write could block all later writes 
 skips a failed write and reports a problem until the retry policy allows another attempt. The write is then placed at
 the end of the plan.
 
-A value that does not persist is always reported as a problem. Its write is skipped between retries too, unless the
-write also changes other values.
+Sometimes Infrahub accepts a write, but later syncs keep having to write the same value again. A value that does not
+persist is always reported as a problem. The write is also skipped until the next retry is due, unless it changes other
+values too.
 
-The row of a skipped write may have a new id in the source. The plan still records that id, so that the next sync
-matches the row to the right object.
+While a write is being skipped, the source may give the object's row a new id. The plan still records that id, so that
+the next sync matches the row to the right object.
 """
 
 from __future__ import annotations

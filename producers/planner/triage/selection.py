@@ -4,8 +4,8 @@ The planner first plans every object, and runs its safety checks on the full pla
 plan to the selected changes and their dependencies. For example, ``--only "sw1 / eth0"`` also creates device sw1 if the
 device is new.
 
-The reduced plan never deletes an unselected object or releases ownership of it, even if a selected change depends on
-that. Earlier approval requests for other objects are left unchanged.
+Two types of dependency are never added: deleting an unselected object, and releasing ownership of an unselected object.
+A selected change with such a dependency is skipped. Earlier approval requests for other objects are left unchanged.
 """
 
 from __future__ import annotations

@@ -17,14 +17,14 @@ mass deletes, still look at all three groups together.
 :func:`find_standing_request` examines the requests from oldest to newest, and returns the first request that passes
 three checks:
 
-1. The source may still want every change, and the request can be applied exactly as it was reviewed. This check fails
-   if, for example, somebody has since edited the serial of sw1 in Infrahub.
+1. None of the request's changes is known to be outdated, and the request can be applied exactly as it was reviewed.
+   This check fails if, for example, somebody has since edited the serial of sw1 in Infrahub.
 2. The request's changes still need approval. This check fails if an option such as ``--prune`` has waived the approval.
 3. The request can be applied before the postponed changes. This check fails if the request refers to an object that
    must first be recreated, or if the source seems to have reassigned the ids of the request's rows.
 
-After Infrahub is replaced or restored from a backup, there is no standing request until the source's data has been
-repaired there.
+After Infrahub is replaced or restored from a backup, there is no standing request until a sync has brought Infrahub
+back in line with the source.
 """
 
 from __future__ import annotations

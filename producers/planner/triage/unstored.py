@@ -8,8 +8,9 @@ The storage that a run needs is then proportional to the number of its changes. 
   plan's files, so that reviewers can see it. The line is marked as ``unstored``, so the ledger only counts it.
 * The source has just changed sw3. The ledger stores this update in full.
 
-Other hosts read the ``unstored`` lines from the uploaded plan. The alternative would be a database table of current
-differences, but that table would need its own writes, API route and permissions.
+The plan's files are uploaded when the plan is committed, so a reviewer on another machine can see the ``unstored``
+lines too. This avoids a separate database table of current differences, which would need its own writes, API route and
+permissions.
 """
 
 from __future__ import annotations

@@ -3,10 +3,10 @@
 If a check fails, for example because the schema forbids a value, the error is added to ``Problems`` and the source row
 is skipped.
 
-An unknown dropdown choice is an exception, because people often add a choice to a source long before anybody updates
-Infrahub's schema. Where possible, a sync skips only the dropdown field and applies the rest of the row. The ledger
-keeps the source's previous value for that field. Treating the field as blank would clear the value in Infrahub, and
-treating it as missing data would let another source replace the value.
+A value that is not among a dropdown's choices is treated more leniently. People often add a choice to a source long
+before anybody updates Infrahub's schema. Where possible, a sync skips only the dropdown field and applies the rest of
+the row. The source is treated as if it still supplied its previous value for that field. The value in Infrahub is
+therefore neither cleared nor left for another source to replace.
 """
 
 from __future__ import annotations

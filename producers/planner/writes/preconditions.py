@@ -11,9 +11,11 @@ frees the value or the link:
 :func:`find_preconditions` finds these dependencies, and ``graph`` uses them to order the writes. If nothing in the plan
 frees the value or the link, the source row gets an error during planning, instead of failing during the run.
 
-In this module, a *draft* is a planned create or update, and an *end* is one object's side of a link. In the second
-example, Q writes its *own end*, the field ``addresses``. The address is the *peer*, and its ``port`` field is the
-*peer's end*. P is the *holder* of the peer's end, because P is currently linked there.
+In the code, a *draft* is a planned create or update.
+
+A link has two *ends*, one on each object. In the second example, the port's ``addresses`` field is the write's *own
+end*, and the address's ``port`` field is the *peer's end*. Port P is called the *holder*, because it has the address
+now.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ Infrahub copies a template's values and *components* only once, when it creates 
 created from a device template with the interface template eth0, then sw1 gets an interface eth0. This has three
 consequences:
 
-* sw1 must not be created while the source row of either template is being skipped. Infrahub would not copy the missing
-  parts later.
+* If the sync skips the device template or the interface template, sw1 must not be created yet. Infrahub would not copy
+  the missing parts later.
 * The interface does not exist yet during planning. Changes that need to look up the interface wait for a *second pass*,
   which is another round of the sync.
 * No operation in the plan creates the interface, so a note tells the reviewer that Infrahub will create it.
