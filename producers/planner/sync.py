@@ -7,7 +7,7 @@ completely. Every row must also be valid, unless ``--continue-on-error`` tells t
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cache, partial
@@ -144,11 +144,14 @@ async def _plan(
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
         custom_fields = select_custom_fields(config.mapped_entries, schema)
         run.source_cache = CachingSource(source, run.cache_policy, custom_fields, monitor.observe)
-    reading = _SourceRead(source, run.source_cache, monitor, {**fingerprints, "mapping": loaded.config_version})
+        await run.reporter.run_in_thread(run.source_cache.open, {**fingerprints, "mapping": loaded.config_version})
+    log_time = await _read_log_time(run, source)
 
+    # A cache yields only the mapped columns, so the cache itself passes the complete rows to the monitor.
+    on_row = None if run.source_cache else monitor.observe
     with SnapshotSet(run.directory, mapping, extracted_at=request.clock()) as snapshots:
         extracted, destination = await load_sides(
-            partial(reading.load, mapping, snapshots),
+            partial(load_source, run.source_cache or source, mapping, snapshots, on_row=on_row),
             run.destination_cache,
             mapping,
             snapshots,
@@ -156,7 +159,7 @@ async def _plan(
             concurrent=options.concurrent_load,
             explain=request.explain,
         )
-        await run.reporter.run_in_thread(reading.finish)
+        await run.reporter.run_in_thread(_finish_reading, source, run.source_cache, monitor)
         run.details.filtered_rows = {entry.label: extracted.filtered[entry.index] for entry in mapping.entries}
         run.details.source_rows = extracted.rows
         if extracted.has_list_filter:
@@ -178,7 +181,7 @@ async def _plan(
             decided,
             source=source,
             extracted=extracted,
-            log_time=reading.log_time,
+            log_time=log_time,
             is_mapping_changed=is_mapping_changed,
         )
     unmapped = await run.reporter.run_in_thread(monitor.summarise, schema)
@@ -199,46 +202,28 @@ async def _plan(
         row_set_attributes=collect_row_set_attributes(context) or None,
         mapping_version=mapping_version,
         is_mapping_changed=is_mapping_changed,
-        source_log_time=None if reading.log_time is None else reading.log_time.astimezone(UTC).isoformat(),
+        source_log_time=None if log_time is None else log_time.astimezone(UTC).isoformat(),
     )
 
 
-@dataclass
-class _SourceRead:
-    """One read of the source, through the cache if there is one. Both methods block.
+def _finish_reading(source: Source, source_cache: CachingSource | None, monitor: ColumnMonitor) -> None:
+    """Look for rows in the endpoints that were empty, and save the cache with what the monitor has found."""
+    if source_cache is None:
+        monitor.count_rows(source)
+        return
+    monitor.recall(source_cache.earlier_lost_columns)
+    monitor.count_rows(source, source_cache.changed_types)
+    source_cache.save(monitor.list_lost_columns())
 
-    Attributes:
-        log_time: The end of the source's change log before the rows were read, if the source has a usable log.
-    """
 
-    source: Source
-    cache: CachingSource | None
-    monitor: ColumnMonitor
-    cache_fingerprints: Mapping[str, str]
-    log_time: datetime | None = None
-
-    def load(
-        self, mapping: CompiledMapping, snapshots: SnapshotSet, progress: Callable[[int, int | None], None]
-    ) -> SourceSide:
-        """Read the change log and then the rows. Both overlap with the read of the destination."""
-        if self.cache is None:
-            if isinstance(self.source, LoggedSource):
-                self.log_time = self.source.change_log.read_end_time()
-            return load_source(self.source, mapping, snapshots, progress, on_row=self.monitor.observe)
-        self.cache.open(self.cache_fingerprints)
-        if self.cache.cursor is not None:
-            self.log_time = self.cache.cursor.time
-        # The cache yields only the mapped columns, so the cache itself passes the complete rows to the monitor.
-        return load_source(self.cache, mapping, snapshots, progress)
-
-    def finish(self) -> None:
-        """Look for rows in the endpoints that were empty, and save the cache with what the monitor has found."""
-        if self.cache is None:
-            self.monitor.count_rows(self.source)
-            return
-        self.monitor.recall(self.cache.earlier_lost_columns)
-        self.monitor.count_rows(self.source, self.cache.changed_types)
-        self.cache.save(self.monitor.list_lost_columns())
+async def _read_log_time(run: PlanningRun, source: Source) -> datetime | None:
+    """Return the end of the source's change log, if it has one. Call this before reading the rows."""
+    if not isinstance(source, LoggedSource):
+        return None
+    if run.source_cache is None:
+        return await run.reporter.run_in_thread(source.change_log.read_end_time)
+    cursor = run.source_cache.cursor  # The cache has just asked.
+    return None if cursor is None else cursor.time
 
 
 async def _narrow_and_compile(run: PlanningRun, loaded: LoadedConfiguration) -> _MappingInUse:
