@@ -126,7 +126,7 @@ class FieldChange(Maskable):
     committer: Principal
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who let the changes proceed after a safety check blocked them."
+        description="Who let the changes proceed after a guard (a built-in safety check) held them."
         " This decision does not satisfy an approval rule."
     )
     approval_reason: str | None = Field(

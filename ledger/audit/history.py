@@ -135,7 +135,7 @@ class HistoryEntry(Maskable):
     message: str | None
     approval: Signoff | None = Field(description="The approver's decision, if a rule required approval.")
     release: Signoff | None = Field(
-        description="The decision to accept a plan that was held by a safety check, and not by an approval rule."
+        description="The decision to accept a plan that was held only by a guard (a built-in safety check)."
     )
     resumption: Signoff | None = Field(description="The last resume command before this attempt.")
     cause: Cause | None = Field(

@@ -98,7 +98,7 @@ async def load_logs(
         # The fold relies on what admission has checked, and a forged log can lack that. Such errors can quote values.
         reason = exc.message if isinstance(exc, StoreError) else "An event or a plan is malformed."
         raise TamperingError(
-            f"The summary tables cannot be computed from the log. {reason}", next_action="compare the log with a backup"
+            f"The derived tables cannot be computed from the log. {reason}", next_action="compare the log with a backup"
         ) from exc
 
 
@@ -188,7 +188,7 @@ def _check_cursors(bindings: Sequence[SnapshotBinding], reports: Sequence[Verify
             report.add_problem(
                 Check.TABLES,
                 None,
-                f"The summary tables end at event {cursor:,} and lack the run that ended with event"
+                f"The derived tables end at event {cursor:,} and lack the run that ended with event"
                 f" {binding.due_position:,}, "
                 "although no writer is running. Either the tables were reset to an earlier state,"
                 " or the writer failed before updating them.",

@@ -197,7 +197,7 @@ class VerifyReport(LogHead):
     unsigned_runs: int = Field(default=0, description="The number of runs that have events after `signed_position`.")
     tables_position: int | None = Field(
         default=None,
-        description="The last event that the summary tables include."
+        description="The last event that the derived tables include."
         " Null if the tables were not compared with the log.",
     )
     losses: dict[int, LossAccepted] = Field(

@@ -419,7 +419,7 @@ def approve(
             write_result(approval.model_dump(mode="json"), output, stream="approval")
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
             stderr.print(
-                f"If {approval.request.source} still requires these changes, the next sync will plan them again."
+                f"If {approval.request.source} still requires these changes, the next pass will plan them again."
             )
             return ExitCode.DONE
         stderr.print(f"Run {approval.run_id} is {'accepted' if approval.releaser else approval.state}.")
@@ -491,12 +491,12 @@ def _print_rejection(approval: Approval) -> None:
     has_other_changes = not holds or not all(hold.doubts_renames or hold.is_guess for hold in holds)
     if any(hold.is_guess for hold in holds):
         stderr.print(
-            f"Rejecting a rename deletes nothing. If {approval.request.source} still has the new name, the next sync "
+            f"Rejecting a rename deletes nothing. If {approval.request.source} still has the new name, the next pass "
             "will ask whether to replace the old object with a new one."
         )
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(
-            f"For each rejected rename, the next sync of {approval.request.source} will use the row's identifying "
+            f"For each rejected rename, the next pass of {approval.request.source} will use the row's identifying "
             "fields, such as the name, to find the matching object."
         )
     if "manual_edit" in approval.causes:

@@ -126,8 +126,8 @@ def _build_filter(
         typer.Option(
             "--reason",
             metavar="TEXT",
-            help="Show only changes whose reason contains this text, such as a ticket number. The search covers "
-            "runs, approvals, resolved conflicts and the source's change log messages.",
+            help="Show only changes whose reason contains these whole words, such as a ticket number. The search "
+            "covers runs, approvals, resolved conflicts and the source's change log messages.",
         ),
     ] = None,
 ) -> ChangeFilter:

@@ -72,7 +72,7 @@ SECTIONS = {
         LazyCommand("init", "setup:init", "Generate the configuration for a new sync."),
         LazyCommand("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
         LazyCommand("work", "service:work", "Run scheduled syncs and apply committed plans."),
-        LazyCommand("syncs", "schedules:syncs", "Start, pause, unpause or remove a scheduled sync."),
+        LazyCommand("syncs", "schedules:syncs", "Trigger, pause, unpause or forget a scheduled sync."),
         LazyCommand("serve", "service:serve", "Serve the dashboard and the HTTP API."),
         LazyCommand("up", "service:up", "Run the database, a worker and the dashboard."),
         LazyCommand("token", "service:token_commands", "Create, list and revoke API tokens."),

@@ -239,7 +239,7 @@ class PlanFlags:
         bool,
         typer.Option(
             "--prune-adopted",
-            help="Like --prune, but also delete objects that apply-ledger did not create.",
+            help="Like --prune, but also delete adopted objects, which apply-ledger did not create.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False
@@ -422,9 +422,7 @@ def print_unclaimed(saved: Plan) -> None:
         print_line(describe_adopted_objects(adopted))
     if saved.omissions.orphans > adopted:  # Otherwise the previous line has counted them.
         orphans = format_count(saved.omissions.orphans, "object")
-        print_line(
-            f"Left alone: {orphans} that disappeared from this source earlier. See `apply-ledger plan --detail`.", "dim"
-        )
+        print_line(f"Left alone: {orphans} that left this source earlier. See `apply-ledger plan --detail`.", "dim")
 
 
 def show(

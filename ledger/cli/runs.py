@@ -300,10 +300,10 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
     if run.status == "deferred":
         stderr.print(
             f"{run.message}\nThis run stays approved. After the open Proposed Change is merged or closed, the next "
-            "sync will propose this run's changes."
+            "pass will propose this run's changes."
         )
         resume = f"apply-ledger resume {_format_selection(name, target)}"
-        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for the next sync)")
+        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for the next pass)")
         return
     if run.is_replaced and not run.is_pending:
         _print_replacement(run)

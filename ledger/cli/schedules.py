@@ -297,9 +297,9 @@ def _describe_kept_objects(count: int, command: str) -> str:
 def describe_adopted_objects(count: int) -> str:
     """Return the note about the adopted objects that a pruning sync leaves in place, with the remedy."""
     return (
-        f"Left alone: {format_count(count, 'pre-existing object')} that the source no longer has. To delete objects "
-        "that apply-ledger did not create, set `prune_adopted = true` in the [[sync]], or sync with "
-        "`--prune-adopted`."
+        f"Left alone: {format_count(count, 'adopted object')} that the source no longer has. Adopted objects were in "
+        "Infrahub before a source first synced them. To delete them, set `prune_adopted = true` in the [[sync]], or "
+        "sync with `--prune-adopted`."
     )
 
 

@@ -252,7 +252,7 @@ def _print_backlog(backlog: Backlog) -> None:
         print_line(f"The Proposed Change of run {backlog.proposal.run_id} is still open: {backlog.proposal.url}")
     if backlog.postponed:
         subject = "change is" if backlog.postponed == 1 else "changes are"
-        print_line(f"{backlog.postponed:,} more {subject} postponed until a later sync.")
+        print_line(f"{backlog.postponed:,} more {subject} held for a later pass.")
 
 
 def _print_rejections(plan: Plan) -> None:

@@ -5,6 +5,6 @@
 - ``migrate`` creates and upgrades the database schema.
 - ``embedded`` starts a local PostgreSQL server.
 
-Two packages build on this package. :mod:`ledger.projections` computes summary tables from the events.
-:mod:`ledger.store` gives the rest of the application access to both the permanent records and the summary tables.
+Two packages build on this package. :mod:`ledger.projections` computes derived tables from the events.
+:mod:`ledger.store` gives the rest of the application access to both the permanent records and the derived tables.
 """

@@ -3,7 +3,7 @@
 A write can be unsuccessful in two ways. A *failed* write ended its run with an error. An *unstable* write succeeds, but
 later syncs keep finding that the same value has to be written again.
 
-Both types of write can be found in the ledger's existing summary tables, so retries need no additional storage.
+Both types of write can be found in the ledger's existing derived tables, so retries need no additional storage.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Decide which source owns each field. The planner, the writer and the summary tables share these rules.
+"""Decide which source owns each field. The planner, the writer and the derived tables share these rules.
 
 For example, a spreadsheet is the first source to supply a serial number for ``sw1``, so it owns that field:
 

@@ -137,8 +137,7 @@ class Omissions(BaseModel):
 
     skipped_writes: int = Field(
         default=0,
-        description="The number of objects whose write is skipped. Objects that a person chose to keep are not"
-        " counted.",
+        description="The number of objects whose write is not applied, excluding those that a person chose to keep.",
     )
     rejections: dict[str, int] = Field(
         default_factory=dict,
@@ -158,8 +157,8 @@ class Omissions(BaseModel):
     )
     adopted_objects: int = Field(
         default=0,
-        description="The number of objects that have left the source, but are not deleted because they existed in"
-        " Infrahub before the source first synced them.",
+        description="The number of objects that have left the source, but are not deleted because they are"
+        " adopted: they were in Infrahub before a source first synced them.",
     )
     unclaimed: int = Field(
         default=0,

@@ -1,4 +1,4 @@
-"""Maintain the projections, which are summary tables that are computed from the ledger's events.
+"""Maintain the projections, which are derived tables that are computed from the ledger's events.
 
 Applying events to these tables is called *folding*. The tables can be rebuilt from the events at any time (G9).
 """

@@ -1,4 +1,4 @@
-"""Load events in batches, called pages, for updating the ledger's summary tables.
+"""Load events in batches, called pages, for updating the ledger's derived tables.
 
 Each event is loaded together with the related lines of its plan. This module also defines the database transaction in
 which a page is applied to the tables.
@@ -174,6 +174,6 @@ def follow_chain(binding_id: int, cursor: Cursor, page: Page) -> Cursor:
 def build_mismatch_error(binding_id: int, position: int) -> TamperingError:
     """Return the error for a log that does not match the tables or a recorded merge."""
     return TamperingError(
-        f"The summary tables of destination {binding_id} do not match the log at position {position}.",
+        f"The derived tables of destination {binding_id} do not match the log at position {position}.",
         next_action="run `apply-ledger verify` and, if the log is intact, `apply-ledger rebuild`",
     )

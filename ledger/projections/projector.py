@@ -1,4 +1,4 @@
-"""Keep the ledger's summary tables (projections) up to date with the event logs (G9).
+"""Keep the ledger's derived tables (projections) up to date with the event logs (G9).
 
 Each Infrahub branch has its own event log and one cursor. The cursor marks the last event that the tables include. In a
 single transaction, a projector locks the cursor, applies the next batch of events to all tables, and advances the

@@ -1,4 +1,4 @@
-"""Apply events to the summary tables ``run`` and ``operation``.
+"""Apply events to the derived tables ``run`` and ``operation``.
 
 The rules for computing a run's state are in :mod:`ledger.lifecycle.run_fold`.
 """

@@ -257,7 +257,7 @@ def print_notes(
         notes.append("The plan does not record how many objects it leaves unchanged.")
     if saved.unlisted:
         objects = format_count(saved.unlisted.total(), "object")
-        notes.append(f"This run skipped {objects} that differed from the source. The ledger stores only the count.")
+        notes.append(f"This run did not apply the differences of {objects}. The ledger stores only the count.")
         notes.append("`apply-ledger plan --continue-on-error --detail` lists the current differences.")
     count = sum(1 for resource in resources if resource.steps)
     if count and verbose:

@@ -1,4 +1,4 @@
-"""Give the application access to the ledger database, including its events, plans, summary tables and command queue.
+"""Give the application access to the ledger database, including its events, plans, derived tables and command queue.
 
 The class ``ledger.Ledger`` opens a connection pool, and groups the queries by subject. For example, its attribute
 ``runs`` is a ``RunQueries`` object. Each group runs named queries from ``sql/queries`` on the shared pool (ADR 0020).

@@ -1,6 +1,6 @@
 """Read requests for approval, and record the decisions on them.
 
-Requests and decisions are read directly from the event log. The summary tables are not trusted for this purpose,
+Requests and decisions are read directly from the event log. The derived tables are not trusted for this purpose,
 because other database roles can modify those tables.
 
 The lists of waiting and rejected changes take two kinds of later events into account:

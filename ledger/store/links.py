@@ -1,6 +1,6 @@
 """Query the links between objects, using the objects' Infrahub ids.
 
-The queries read the ledger's summary tables (projections), which may not include the latest events yet.
+The queries read the ledger's derived tables (projections), which may not include the latest events yet.
 """
 
 from __future__ import annotations

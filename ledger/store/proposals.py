@@ -1,6 +1,6 @@
 """Query the Proposed Changes that apply-ledger opens in Infrahub.
 
-The state of a Proposed Change is read directly from the event log. The summary tables are not trusted for this purpose,
+The state of a Proposed Change is read directly from the event log. The derived tables are not trusted for this purpose,
 because other database roles can modify those tables.
 """
 

@@ -1,6 +1,6 @@
 """Query runs and their operations.
 
-The ledger's summary tables can lag behind the event log. A query for a run still returns the current state, because it
+The ledger's derived tables can lag behind the event log. A query for a run still returns the current state, because it
 also reads the run's newer events and applies them in memory.
 
 The queries for operations and counts read only the tables. If the database login is allowed to update the tables, the

@@ -202,8 +202,8 @@ class SyncStatus(BaseModel):
     )
     adopted_objects: int = Field(
         default=0,
-        description="The number of objects that have left the source, but are not deleted because they "
-        "existed in Infrahub before the source first synced them.",
+        description="The number of objects that have left the source, but are not deleted because they are "
+        "adopted: they were in Infrahub before a source first synced them.",
     )
     overwritten_edits: int = Field(
         default=0, description="The number of manual edits that `last_change_run` has overwritten."

@@ -262,7 +262,7 @@ class ApprovalRequest(DecisionRequest):
     """Approve a reviewed plan, or lift its rejection."""
 
     lift: bool = Field(
-        default=False, description="If the plan was rejected, cancel the rejection instead of returning 409."
+        default=False, description="If the plan was rejected, lift the rejection instead of returning 409."
     )
 
 

@@ -66,7 +66,7 @@ class MatchCount:
                 f"{format_count(len(self.unmatched), 'row')} without a match in Infrahub will not be created: {names}."
             )
         if self.skipped:
-            sentences.append(f"{format_count(self.skipped, 'row')} will be skipped as ambiguous or invalid.")
+            sentences.append(f"{format_count(self.skipped, 'row')} will have a problem (ambiguous or invalid data).")
         return sentences
 
 

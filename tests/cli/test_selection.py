@@ -188,7 +188,7 @@ def test_repeated_commit_stays_a_proposal_and_cannot_be_made_direct(proposing: C
     commit = ("commit", *reviewed(proposing.plan()))
     proposing.expect(0, *commit, "--propose")
     assert "committed as a Proposed Change" in proposing.expect(3, *commit, "--no-propose")
-    assert "policy" not in proposing.expect(0, *commit)
+    assert "keeps the options" not in proposing.expect(0, *commit)
 
 
 def count_deletes(cli: CommandLine, *options: str) -> tuple[int, bool]:

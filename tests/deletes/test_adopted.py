@@ -109,7 +109,7 @@ async def test_manual_sync_inherits_the_setting_with_prune_and_holds_an_exempt_k
     declare(net, '{ deletes = { except = ["LabCable"] } }')
     net.delete("patch", hold=False)
     net.write()
-    assert "1 pre-existing object" in net.cli.expect(ExitCode.DONE, "sync", "net", "--yes", "--prune")
+    assert "1 adopted object" in net.cli.expect(ExitCode.DONE, "sync", "net", "--yes", "--prune")
     net.cli.expect(ExitCode.DONE, "sync", "net", "--yes", "--no-prune")
 
     plan = net.cli.read(ExitCode.DONE, "plan", "net")

@@ -209,7 +209,7 @@ async def test_kept_object_is_reported_once(site: Installation, webhook: Webhook
         await site.sync()
         await poll(site.context)
     [sent] = webhook.drain()
-    assert "keeps 1 object that its source no longer contains" in sent["message"]
+    assert "keeps 1 object that its source no longer has" in sent["message"]
 
 
 @pytest.mark.slow

@@ -287,7 +287,7 @@ class Explanations:
             return line.disposition == "problem" and any(problem.key == line.problem for problem in self._problems)
         if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
             return True
-        if any(f"uses it in the open Proposed Change of run {run_id}" in line.reason for run_id in self._open_runs):
+        if any(f"supplies it in the open Proposed Change of run {run_id}" in line.reason for run_id in self._open_runs):
             return True
         name = format_object(line.kind, line.identity)
         if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):

@@ -69,7 +69,7 @@ def test_step_without_its_main_operation_is_refused(tmp_path: Path, operations: 
         (LINK.record() | {"destination_id": "id"}, "no destination_id"),
         (LINK.record() | {"created_by": MIXED.operation_id}, "not the id of the create"),
         (LINK.record() | {"step": 2}, "operation_id does not match"),
-        (NEW.record() | {"relationships": CLEAR.relationships}, "0 peers"),
+        (NEW.record() | {"relationships": CLEAR.relationships}, "clear a relationship"),
     ],
 )
 def test_contradictory_operation_is_invalid(record: dict[str, Any], message: str) -> None:

@@ -116,7 +116,7 @@ def test_producer_counts_adopted_objects_or_asks_about_them(service: Service, re
     remote.sync()
     remote.source(*make_tags("ab"))
     remote.sync("--prune")
-    assert "1 pre-existing object" in remote.expect(0, "status")
+    assert "1 adopted object" in remote.expect(0, "status")
 
     remote.declare(
         "[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true", "prune_adopted = true"

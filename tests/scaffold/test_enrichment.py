@@ -116,7 +116,7 @@ def test_sheet_updates_its_matches_and_reports_the_other_rows(
 
     assert "Asset register: 2 of 5 rows will update an existing object." in output
     assert "1 row without a match in Infrahub will not be created: DcimDevice 'PRINTER'" in output
-    assert "2 rows will be skipped" in output
+    assert "2 rows will have a problem" in output
     assert "sw3.b.example" in output
     assert output.endswith("next: apply-ledger sync second --continue-on-error\n")
     assert "PRINTER" in trial.run("sync", "--yes", "--continue-on-error", code=0)

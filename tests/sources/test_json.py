@@ -109,7 +109,7 @@ def test_yaml_has_the_types_of_json_and_merges_defaults(tmp_path: Path) -> None:
         ("a: hunter2\0", "invalid YAML"),
         ("hunter2: {}\nhunter2: {}", "repeated key at line 2"),
         ("a: {}\n---\nb: {}", "several documents"),
-        ("a: !!python/object/apply:os.system [hunter2]", "a tag"),
+        ("a: !!python/object/apply:os.system [hunter2]", "unsupported YAML tag"),
         ("a: &a [*a]", "contains itself"),
         ("[a]: b", "key that is not text"),
         ("<<: hunter2", "a merge"),

@@ -326,9 +326,9 @@ async def add_defaults(
             options = replace(options, prune=True, hold_adopted=entry.prune_adopted)
             added.append("--prune")
             if entry.prune_adopted:
-                note = " Objects that were in Infrahub before they were first synced are deleted only after approval."
+                note = " Adopted objects (in Infrahub before their first sync) are deleted only after approval."
         elif entry.prune_adopted:
-            note = " Add --prune to delete objects, except those that were in Infrahub before they were first synced."
+            note = " Add --prune to delete objects, except adopted objects (in Infrahub before their first sync)."
         else:
             note = " Add --prune to delete objects as the scheduled sync does."
     defaults = f", with {' '.join(added)}" if added else ""

@@ -267,7 +267,7 @@ async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, pl
         is_same_source = (sync.binding_id, sync.source) == (binding_id, source)
         if is_same_source and sync.last_check is not None and sync.last_check > planned_at:
             if sync.error and sync.error_code != FailureCause.PERMISSION_DENIED:  # That pass has read the source.
-                return f"The last pass of {sync.name} has failed"
+                return f"The last pass of {sync.name} failed after the request was planned"
             checked_at = sync.last_check
     unfrozen_at = await ledger.freezes.get_unfrozen_at(binding_id)
     if unfrozen_at is not None and unfrozen_at > checked_at:

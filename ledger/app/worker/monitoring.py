@@ -144,12 +144,12 @@ METRICS = {
     "sync_problems": MetricType("gauge", (*_BINDING, "sync"), "Open problems of a sync, by root cause."),
     "sync_kept_edits": MetricType("gauge", (*_BINDING, "sync"), "Fields in which a sync keeps a manual edit."),
     "sync_kept_objects": MetricType(
-        "gauge", (*_BINDING, "sync"), "Objects that have left the source, but that a person has chosen to keep."
+        "gauge", (*_BINDING, "sync"), "Objects that have left the source, but that a person chose to keep."
     ),
     "sync_adopted_objects": MetricType(
         "gauge",
         (*_BINDING, "sync"),
-        "Objects that have left the source, but are not pruned because they existed before they were synced.",
+        "Adopted objects (in Infrahub before their first sync) that have left the source, but are not pruned.",
     ),
     "sync_last_success_timestamp_seconds": MetricType(
         "gauge",

@@ -262,9 +262,7 @@ STATES: Mapping[str, State] = {
     "release": State("warn", "release", "The source releases ownership of an object or some of its fields"),
     "conflict": State("warn", "conflict", "This source disagrees with the source that owns the field"),
     "protected": State("warn", "protected", "The plan overwrites a protected value"),
-    "skip": State(
-        "quiet", "not applied", "The change is waiting, was rejected, has a problem, or is skipped on purpose"
-    ),
+    "skip": State("quiet", "not applied", "The change is held, was rejected, has a problem, or is left alone"),
     "held": State("warn", "held", "The change is waiting for a person's decision, or for another change"),
     "left_alone": State("quiet", "left alone", "Left unchanged because of a setting, a rule or a person's decision"),
     "kept": State("quiet", "not in the source", "Not in the source. The object stays at the destination."),

@@ -216,7 +216,8 @@ class _FilterCheck:
             )
         if misspelling := self._value_check.find_misspelling():
             return PlanningError(
-                f"{subject} can never match, because {escape_text(misspelling.reason)} in {self.row_set}.",
+                f"{subject} has a value that can never match, "
+                f"because {escape_text(misspelling.reason)} in {self.row_set}.",
                 next_action=escape_text(misspelling.advice),
             )
         return None

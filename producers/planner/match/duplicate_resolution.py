@@ -197,7 +197,7 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} has the key of an object that {change}, but their values differ.",
+                    f"{row.label} has the key, but not the values, of an object that {change}.",
                     next_action=f"{advice}. If the row describes that same object, plan with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)

@@ -114,7 +114,7 @@ def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change])
     examples = [_explain_kept_object(context, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
     if omitted := len(kept) - len(examples):
         examples.append(f"and {omitted:,} more")
-    return [f"{context.source} has dropped {format_count(len(kept), 'shared object')}: {'; '.join(examples)}."]
+    return [f"{context.source} no longer has {format_count(len(kept), 'shared object')}: {'; '.join(examples)}."]
 
 
 def _explain_kept_object(context: PlanningContext, ref: ObjectRef, node_id: str) -> str:

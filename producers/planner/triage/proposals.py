@@ -98,7 +98,7 @@ class ProposalQueue:
         written = ready.written_targets
 
         if self._outdated:
-            withdrawn, cause = self._outdated, "a fresh plan would omit, alter or require approval for"
+            withdrawn, cause = self._outdated, "a fresh plan would omit, alter or hold"
         else:  # Only a pass that writes directly can replace proposed changes. Other passes skip them as queued.
             withdrawn = [change for change in ledger.decisions.proposed if change.target in written]
             cause = "it replaces"
@@ -110,7 +110,7 @@ class ProposalQueue:
         for run in self._deferred:
             if run.rival is not None:
                 warnings.append(
-                    f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' uses in "
+                    f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' supplies in "
                     f"{run.rival.url}. The run waits until that Proposed Change is merged or closed."
                 )
 
@@ -164,7 +164,7 @@ def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> d
     reasons = {}
     for delete in content.deletes:
         if rival := _find_rival(context, [delete]):
-            reasons[delete.target] = f"{rival.source} uses it in the open Proposed Change of run {rival.run_id}"
+            reasons[delete.target] = f"{rival.source} supplies it in the open Proposed Change of run {rival.run_id}"
     return reasons
 
 
@@ -187,7 +187,7 @@ def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dic
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
     need_safe_plan = find_dependents(content.changes, content.targets - in_held_plan)
-    return dict.fromkeys(need_safe_plan, "it needs approval, and depends on a change that must be merged first")
+    return dict.fromkeys(need_safe_plan, "it is held, and depends on a change that must be merged first")
 
 
 def _skip_mixed_writes(

@@ -71,7 +71,7 @@ def _describe_ending(run: Run, state: RunState, failure: RunFailure) -> str:
     if outcomes.get(operation_id) == "failed":
         return f"failed at operation {operation_id}"
     if outcomes.get(operation_id) == "unknown":
-        return f"{phrase} at operation {operation_id}, whose outcome is unknown"
+        return f"{phrase} at operation {operation_id}, whose outcome is in doubt"
     return f"{phrase} at operation {operation_id}, which has since been applied"
 
 
@@ -135,7 +135,7 @@ def describe_rejection(sync: SyncStatus, run_id: str) -> Notification:
         predicate = f"still asks for the rejected changes of run {run_id}. Correct the source, or lift the rejection."
     else:
         objects = format_count(sync.kept_by_run[run_id], "object")
-        predicate = f"keeps {objects} that its source no longer contains, because a person has rejected run {run_id}."
+        predicate = f"keeps {objects} that its source no longer has, because a person has rejected run {run_id}."
     return _describe_sync("changes_rejected", sync, predicate, run_id)
 
 
