@@ -7,9 +7,10 @@ cursors return to the first event.
 Only one relay at a time holds the lock on a cursor, and the lock expires. A relay that stalls and loses its lock may
 publish duplicates when it continues. However, it cannot move the cursor, so no event is skipped.
 
-If the database loses events, for example in a restore, the stored cursor is rolled back too and cannot reveal the loss.
-The relay therefore also reads each destination's last event from the topic. As long as that event is missing from the
-ledger, the relay publishes nothing for the destination (ADR 0053).
+Restoring the database from a backup can lose events that were already published. The database itself shows no sign of
+the loss, because the restore also rolls back the cursor. The relay therefore reads each destination's last event from
+the topic, and looks for that event in the ledger. If the event is missing, the relay publishes nothing for the
+destination (ADR 0053).
 
 The change feed is a second topic, which describes the changes to objects. It has a separate relay with separate
 cursors, so neither topic delays the other (ADR 0014).

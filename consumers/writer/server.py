@@ -1,6 +1,8 @@
 """Record which Infrahub server the writer is connected to (ADR 0047).
 
-A server that is reached under a new address must not get a second event log, which would allow a second writer.
+The ledger keeps one event log for each address and branch, and allows one writer per log. If a known server got a
+second log under a new address, two writers could change the same branch at once. This module prevents that by
+recognising the server.
 """
 
 from __future__ import annotations

@@ -102,7 +102,7 @@ async def find_run(
         message = f"Several runs match {ending!r}, such as {examples}."
         if on_exact_match is None or ending not in run_ids:
             raise UsageError(message, next_action=_advise_on_ambiguity(ending, run_ids))
-        on_exact_match(f"{message} This command uses the run whose whole ID is {ending!r}.")
+        on_exact_match(f"{message} This command uses the run whose ID is exactly {ending!r}.")
         return name
 
     run_id = next(iter(run_ids), "")
@@ -143,7 +143,7 @@ def _advise_on_ambiguity(ending: str, run_ids: Collection[str]) -> str:
     advice = "give more characters from the end of the run ID, or the whole ID"
     if ending in run_ids:
         advice += (
-            f"; for the run whose whole ID is {ending!r}, prefix the ID with <sync-name>/, use the dashboard,"
+            f"; for the run whose ID is exactly {ending!r}, prefix the ID with <sync-name>/, use the dashboard,"
             " or pass --expected-checksum to `approve`, `apply` or `commit`"
         )
     return advice

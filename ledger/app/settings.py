@@ -280,11 +280,22 @@ class ApiSettings(BaseModel):
 
     model_config = ConfigDict(extra="forbid", frozen=True)
 
-    session_hours: float = Field(default=8.0, gt=0, le=24 * 30, description="Lifetime of a dashboard session.")
+    session_hours: float = Field(
+        default=8.0, gt=0, le=24 * 30, description="The lifetime of a dashboard session, in hours."
+    )
     secure_cookies: bool = Field(default=False, description="Mark cookies as Secure. Use this behind a TLS proxy.")
-    hsts_seconds: int = Field(default=0, ge=0, le=2 * 366 * 86_400, description="HSTS max-age; 0 disables HSTS.")
-    max_upload_bytes: int = Field(default=512 * 1024**2, gt=0, le=900 * 1024**2, description="Size limit of a plan.")
-    host_names: tuple[str, ...] = Field(default=(), description="Accepted values of the Host header; any if empty.")
+    hsts_seconds: int = Field(
+        default=0,
+        ge=0,
+        le=2 * 366 * 86_400,
+        description="The `max-age` of the HSTS header, in seconds. Use 0 to disable HSTS.",
+    )
+    max_upload_bytes: int = Field(
+        default=512 * 1024**2, gt=0, le=900 * 1024**2, description="The maximum size of an uploaded plan, in bytes."
+    )
+    host_names: tuple[str, ...] = Field(
+        default=(), description="The accepted values of the Host header. An empty list accepts any host."
+    )
 
 
 def _require_https(url: str) -> str:
@@ -307,7 +318,7 @@ class OidcSettings(BaseModel):
     issuer: ProviderUrl
     client_id: str = Field(min_length=1)
     roles: dict[Literal["reader", "auditor", "operator", "approver"], tuple[str, ...]] = Field(
-        min_length=1, description="The groups that have each role."
+        min_length=1, description="For each role, the identity provider's groups whose members get that role."
     )
     scopes: tuple[str, ...] = Field(default=("profile",), description="The scopes to request besides `openid`.")
     name_claim: str = "preferred_username"

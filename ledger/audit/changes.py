@@ -84,29 +84,31 @@ class FieldChange(Maskable):
     """One field that a run has written, or may have written."""
 
     time: datetime = Field(
-        description="When the write was recorded. For a write from a merged branch, when the merge was recorded."
+        description="When the ledger recorded the write. If the write was merged from another branch, this is "
+        "when the ledger recorded the merge."
     )
     action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
     kind: str
     name: str = Field(
-        description="The object's name in the operation. If the object was only affected by the delete of another"
-        " object, this is its latest name."
+        description="The object's name, as given in the plan. If the change is a side effect of deleting another "
+        "object, this is the latest known name instead."
     )
     found_name: str | None = Field(
         description="The object's name as read from Infrahub, if it differs from the name in the plan."
     )
     field: str | None = Field(
-        description="The name of the field. Null for a create with an unknown outcome, in which case `new` contains"
-        " all fields."
+        description="The name of the field. Null if the write tried to create the object and the outcome is "
+        "unknown. In that case, `new` contains all fields."
     )
     old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool
     is_old_checked: bool = Field(
-        description="Whether `old` was verified. False if `old` is unknown, or was taken from the plan without a check."
+        description="Whether `old` was verified against Infrahub. False if `old` is unknown, or was copied from "
+        "the plan without verification."
     )
     edit_author: EditAuthor | None = Field(
-        default=None, description="Who set the `old` value by hand, according to the plan."
+        default=None, description="Who set the `old` value by editing Infrahub directly, as recorded in the plan."
     )
     choice: Signoff | None = Field(
         default=None, description="Who resolved a conflict in favour of the `new` value, and why."
@@ -116,7 +118,9 @@ class FieldChange(Maskable):
         description="Who changed the source row, as reported by the source. The oldest edit is first.",
     )
     peer_ids: list[str | None] | None = Field(description="The node ID of each linked object in `new`, where known.")
-    confirmed: bool = Field(description="False if it is not known whether the write had an effect.")
+    confirmed: bool = Field(
+        description="Whether the write is known to have taken effect. False if the outcome is unknown."
+    )
     source: str
     run_id: str
     reason: str
@@ -126,8 +130,8 @@ class FieldChange(Maskable):
     committer: Principal
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who let the changes proceed after a safety check blocked them."
-        " This decision does not satisfy an approval rule."
+        description="Who accepted the changes after a safety check blocked them. If the settings also require an "
+        "approval, this decision does not count as that approval."
     )
     approval_reason: str | None = Field(
         default=None, description="The reason that was given for approving or accepting the changes."
@@ -135,18 +139,19 @@ class FieldChange(Maskable):
     merge: RecordedMerge | None
     written_at: datetime
     node_id: str | None
-    node_key: str = Field(description="Identifies the object in URLs.")
+    node_key: str = Field(description="The key that identifies the object in URLs.")
     url: str
     branch: str
     position: Position = Field(
-        description="The number of the event that records the outcome. For a write from a merged branch, the number of"
-        " the merge event."
+        description="The log position of the event that records the write's outcome. If the write was merged from "
+        "another branch, this is the position of the merge event."
     )
     branch_position: Position = Field(
-        description="For a write from a merged branch, the number of its event in that branch's log. Otherwise 0."
+        description="If the write was merged from another branch, the position of the write in that branch's "
+        "event log. Otherwise 0."
     )
     run_binding_id: int = Field(description="The ID of the destination to which the run was committed.")
-    log_binding_id: int = Field(description="The ID of the destination whose log records the outcome.")
+    log_binding_id: int = Field(description="The ID of the destination whose event log records the write's outcome.")
 
     @property
     def logged_run(self) -> LoggedRun:

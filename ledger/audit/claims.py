@@ -62,9 +62,10 @@ class FieldClaim(View):
     value: Any = Field(description="The source's value. It is masked if the field's name suggests a secret.")
     peer_ids: list[str] | None = Field(description="The node ID of each linked object in `value`.")
     status: ClaimStatus = Field(
-        description="The status of the source's value. `merged`: the field is a list of linked objects, which has no"
-        " single owner. `silent`: the source no longer supplies the value. `open`, `overruled`, `prevails`"
-        " and `chosen` are the states of a conflict."
+        description="The status of the source's value. `merged`: the field is a list of links, to which several "
+        "sources can contribute. `silent`: the source no longer supplies the value. `open`: the value "
+        "is in an unresolved conflict. `overruled`: the value lost a conflict. `prevails`: the value "
+        "won because of the `precedence` setting. `chosen`: a person chose the value."
     )
     update_only: bool = Field(
         description="Whether the source only adds values to the object, and never creates or deletes it."
@@ -82,8 +83,8 @@ class UnconfirmedValue(View):
     )
     peer_ids: list[str] | None = Field(description="The node ID of each linked object in `value`.")
     since: datetime | None = Field(
-        description="When the last source stopped supplying the value."
-        " Null if this branch inherited the value from the default branch."
+        description="The time since which no source has supplied the value. Null if this branch inherited the "
+        "value from the default branch."
     )
 
 

@@ -70,22 +70,24 @@ class DriftView(NodeView):
     source: str
     run_id: str | None = Field(description="The last run that wrote the field. Null if no run needed to write it.")
     position: Position | None
-    repeats: int = Field(description="The number of consecutive runs of the source that wrote this same value.")
-    status: Literal["changed", "deleted", "unknown_kind", "unconfirmed"] = Field(
-        description="The result of the comparison. `unknown_kind`: the object cannot be compared, because its kind is"
-        " no longer in the schema. `unconfirmed`: the value is unchanged, but no source supplies it any"
-        " more. An `unconfirmed` entry has no `run_id`."
+    repeats: int = Field(
+        description="How many runs in a row have written the same value to this field for this source."
     )
-    current: Any = Field(description="The destination's value.")
+    status: Literal["changed", "deleted", "unknown_kind", "unconfirmed"] = Field(
+        description="The result of comparing the ledger with Infrahub. `unknown_kind`: the object cannot be "
+        "compared, because its kind is no longer in the schema. `unconfirmed`: the value is "
+        "unchanged, but no source supplies it any more. An `unconfirmed` entry has no `run_id`."
+    )
+    current: Any = Field(description="The value that Infrahub has now.")
     edit_author: EditAuthor | None = Field(
         default=None, description="Who set the current value. Infrahub does not report who removed a link or an object."
     )
     since: datetime | None = Field(
-        default=None, description="For an `unconfirmed` entry, when the last source stopped supplying the value."
+        default=None, description="If `status` is `unconfirmed`, the time since which no source has supplied the value."
     )
-    kept_by: str | None = Field(default=None, description="Who has chosen to keep this edit, if anybody has.")
+    kept_by: str | None = Field(default=None, description="Who chose to keep this manual edit, if anybody did.")
     kept_in: str | None = Field(
-        default=None, description="The run that was rejected in order to keep this manual edit."
+        default=None, description="The run that would have overwritten this manual edit, and that a person rejected."
     )
 
 

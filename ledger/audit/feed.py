@@ -90,29 +90,32 @@ class ObjectChange(View):
     kind: str
     name: str = Field(examples=["Juniper / MX80"])
     node_id: str | None = Field(
-        description="The object's ID in Infrahub. Null if a create was not applied and the ledger does not already"
-        " know the object."
+        description="The object's ID in Infrahub. Null if the operation did not succeed in creating the object, "
+        "and the ledger has no earlier record of the object."
     )
     action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
     before: dict[str, _FieldValue] | None = Field(
-        default=None, description="The known old values of the written fields. Null for a create."
+        default=None,
+        description="The previous values of the fields that were written, where known. Null if `action` is `create`.",
     )
     after: dict[str, _FieldValue] | None = Field(
         default=None,
         description="The new values of the written fields. Other fields are not included. Null for a delete.",
     )
     unchecked_fields: list[str] = Field(
-        default=[], description="The fields whose value in `before` was taken from the plan without a check."
+        default=[],
+        description="The fields whose value in `before` was copied from the plan, and not verified against Infrahub.",
     )
     peer_ids: dict[str, list[str | None]] = Field(
         default={},
-        description="The node IDs of the linked objects for each relationship in `after`, in the same order. Even a"
-        " single link has a list. An ID is null if the ledger does not know the object.",
+        description="For each relationship in `after`, the Infrahub IDs of the linked objects, in the same order "
+        "as in `after`. The IDs are always in a list, even for a single link. An ID is null if the "
+        "ledger does not know the object.",
     )
     reverse_fields: dict[str, dict[str, str]] = Field(
         default={},
-        description="For each relationship in `after`, the name of the reverse relationship on each kind of linked"
-        " object.",
+        description="For each relationship in `after`, the name of the relationship that points back from the "
+        "linked object. The names are keyed by the linked object's kind.",
     )
     source_edits: list[SourceEdit] = Field(
         default=[], description="Who changed the source row, as reported by the source."
@@ -122,27 +125,31 @@ class ObjectChange(View):
 class FeedMessage(View):
     """The fields that all messages of the change feed have."""
 
-    id: uuid.UUID = Field(description="A message that is delivered again has the same id.")
+    id: uuid.UUID = Field(description="The ID of the message. The ID stays the same if the message is delivered again.")
     subject: str = Field(
-        description="Together, `subject` and `url` identify the operation or the run."
-        " The subject stays the same after a"
-        " merge."
+        description="An identifier of the operation or run that this message describes. Combine it with `url` to "
+        "get a unique key. The subject does not change when a branch is merged."
     )
     revision: Position = Field(
-        description="The version of the message. A message replaces other messages with the same subject, unless they"
-        " have a higher revision."
+        description="The version of the message. If several messages have the same `subject`, keep the message "
+        "with the highest revision. If revisions are equal, keep the message that arrived last."
     )
-    time: datetime = Field(description="When the outcome, the merge or the end of the run was recorded.")
+    time: datetime = Field(
+        description="When the ledger recorded the event that this message reports: an operation's outcome, a "
+        "merge or the end of a run."
+    )
     url: str
     branch: str
     source: str
     run_id: str
-    actor: str = Field(description="The name of `committer`.")
+    actor: str = Field(
+        description="The name of the person or program that committed the plan. See `committer` for details."
+    )
     committer: Principal
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who let the changes proceed after a safety check blocked them."
-        " This decision does not satisfy an approval rule."
+        description="Who accepted the changes after a safety check blocked them. If the settings also require an "
+        "approval, this decision does not count as that approval."
     )
     reason: str = Field(description=f"The reason for the run, truncated to {_MAX_REASON_LENGTH:,} characters.")
     approval_reason: str | None = Field(
@@ -156,12 +163,12 @@ class Part(View):
     number: int = Field(ge=1)
     count: int = Field(ge=1)
     sha256: str = Field(
-        description="The SHA-256 digest of the concatenated `text` of all parts. Every part has the same digest."
+        description="The SHA-256 digest of the complete text, after the `text` of all parts is joined. Every part "
+        "has the same digest."
     )
     text: str = Field(
-        description="A fragment of a JSON object. When joined in sequence,"
-        " the fragments contain the fields that were left"
-        " empty in the message."
+        description="One fragment of a message that was split into parts. Join the fragments in sequence to get a "
+        "JSON object. That object contains the fields that are empty in the split message."
     )
 
 
@@ -169,7 +176,9 @@ class OperationMessage(ObjectChange, FeedMessage):
     """An operation and its checked outcome. `before` and `after` are both null if it failed or was skipped."""
 
     operation_id: str
-    attempt: int = Field(description="The number of the attempt whose result is reported in `outcome`.")
+    attempt: int = Field(
+        description="Which attempt at the operation this message reports. An operation can be attempted more than once."
+    )
     outcome: Outcome = Field(
         description="The result of the operation. `unknown`: the write may or may not have been applied. `skipped`: a"
         " delete was recorded but not executed."
@@ -188,7 +197,10 @@ class OperationMessage(ObjectChange, FeedMessage):
     merge: RecordedMerge | None = Field(
         description="The merge that brought the change into this branch from another branch."
     )
-    part: Part | None = Field(default=None, description="Set if the values are spread over several messages.")
+    part: Part | None = Field(
+        default=None,
+        description="One part of the operation's values. Set only if the values are split across several messages.",
+    )
 
 
 class RunMessage(FeedMessage):
@@ -207,8 +219,8 @@ class RunMessage(FeedMessage):
     unknown: int
     skipped: int
     proposal_branch: str | None = Field(
-        description="The branch of the run's Proposed Change, if any. The operations are counted in that branch's"
-        " summary."
+        description="The branch that was created for the run's Proposed Change, if any. The run's operations are "
+        "counted in a separate message for that branch."
     )
 
 

@@ -40,21 +40,23 @@ from ledger.store.ownership import EndedRun, OwnershipVersion
 class FoundValue(View):
     """A value that Infrahub already had when its source first stated it. It has no author."""
 
-    field: str = Field(description="The present name of the field.")
+    field: str = Field(description="The current name of the field.")
     value: Any = Field(
         description="The value found in Infrahub, or null if the field was cleared. It is masked if a current or"
         " former name of the field suggests a secret."
     )
     position: Position = Field(
-        description="The number of the event that ended the run. For a run from a merged branch, the number of the"
-        " merge event."
+        description="The log position at the end of the run that found the value. If the run was merged from "
+        "another branch, this is the position of the merge event."
     )
     recorded_at: datetime = Field(
         description="The end time of the run that found the value. The value was set at some earlier time."
     )
     source: str
     run_id: str
-    log_binding_id: int = Field(description="The ID of the destination whose log records the run.")
+    log_binding_id: int = Field(
+        description="The ID of the destination whose event log records the run that found the value."
+    )
 
 
 @dataclass(frozen=True, slots=True)

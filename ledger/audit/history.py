@@ -67,13 +67,15 @@ class ValueChange(View):
     old: Any = Field(description="The value that was observed before the write.")
     new: Any
     is_old_known: bool = Field(
-        description="Whether the old value is known. False for a create, and if the plan recorded no old values."
+        description="Whether the old value is known. False if the write created the object, or if the plan "
+        "recorded no old values."
     )
     is_old_checked: bool = Field(
-        description="Whether `old` was verified. False if `old` is unknown, or was taken from the plan without a check."
+        description="Whether `old` was verified against Infrahub. False if `old` is unknown, or was copied from "
+        "the plan without verification."
     )
     edit_author: EditAuthor | None = Field(
-        default=None, description="Who set the `old` value by hand, according to the plan."
+        default=None, description="Who set the `old` value by editing Infrahub directly, as recorded in the plan."
     )
     choice: Signoff | None = Field(
         default=None, description="Who resolved a conflict in favour of the `new` value, and why."
@@ -81,8 +83,8 @@ class ValueChange(View):
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each linked object in `new`.")
     link: Literal["added", "removed"] | None = Field(
         default=None,
-        description="Set if the link was changed by a write to the linked object. In that case, `new` or `old`"
-        " contains only that object.",
+        description="Set if this relationship changed because the object at its other end was written. In that "
+        "case, `new` or `old` contains only that linked object.",
     )
 
 
@@ -98,29 +100,33 @@ class HistoryEntry(Maskable):
     """One attempt to write an object."""
 
     position: Position = Field(
-        description="The number of the event that records the outcome. For a write from a merged branch, the number of"
-        " the merge event."
+        description="The log position of the event that records the write's outcome. If the write was merged from "
+        "another branch, this is the position of the merge event."
     )
     recorded_at: datetime
     merge: RecordedMerge | None = Field(
         description="The merge that brought the change into this branch, if the change was made on another branch."
     )
     branch_position: Position = Field(
-        description="For a write from a merged branch, the number of its event in that branch's log. Otherwise 0."
+        description="If the write was merged from another branch, the position of the write in that branch's "
+        "event log. Otherwise 0."
     )
     outcome: Outcome = Field(
-        description="The result of the attempt. `unknown` means that the write may or may not have been applied. Any"
-        " other result is certain, unless it was inferred from a later check (see `effect`)."
+        description="The result of the attempt to write. `unknown` means that the write may or may not have been "
+        "applied. If `effect` is set, the result was inferred by reading Infrahub afterwards, and is "
+        "not certain."
     )
     refused: bool = Field(
-        description="Whether the outcome was logged as `unknown` because Infrahub answered with an error."
+        description="Whether Infrahub answered the write with an error. True only if the outcome was logged as "
+        "`unknown`, since Infrahub may change data despite an error."
     )
     effect: Effect | None = Field(
         description="If the outcome was logged as `unknown`, the result of checking afterwards whether the write was"
         " applied. This result determines `outcome`."
     )
     observed_position: Position | None = Field(
-        description="The number of the event that records `effect`. That event is in the same log as the write."
+        description="The log position of the event that records `effect`. The position refers to the log of the "
+        "branch on which the write was made."
     )
     action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
     run_id: str
@@ -129,17 +135,22 @@ class HistoryEntry(Maskable):
     attempt: int
     source: str
     committer: Principal
-    actor: str = Field(description="The name of `committer`.")
+    actor: str = Field(
+        description="The name of the person or program that committed the plan. See `committer` for details."
+    )
     reason: str
     error: str | None
     message: str | None
     approval: Signoff | None = Field(description="The approver's decision, if a rule required approval.")
     release: Signoff | None = Field(
-        description="The decision to accept a plan that was held by a safety check, and not by an approval rule."
+        description="The decision to accept the plan after a safety check blocked it. An approval that the "
+        "settings require is in `approval` instead."
     )
-    resumption: Signoff | None = Field(description="The last resume command before this attempt.")
+    resumption: Signoff | None = Field(
+        description="The most recent command to resume the run before this write was attempted, if any."
+    )
     cause: Cause | None = Field(
-        description="If this change is a side effect, the object that the operation wrote or deleted."
+        description="If this change is a side effect of writing or deleting another object, that other object."
     )
     found_name: str | None = Field(
         description="The object's name as read from Infrahub, if it differs from the name in the plan."
@@ -175,7 +186,8 @@ class History(View):
     entries: list[HistoryEntry]
     found: list[FoundValue] = Field(
         default_factory=list,
-        description="The new source values that no run had to write, because Infrahub already had them. Newest first.",
+        description="The values that changed in a source but needed no write, because Infrahub already had them. "
+        "The newest value is first.",
     )
     has_more: bool = Field(
         description="Whether there are earlier entries. To get them, pass the last entry's position as `before`."
@@ -195,9 +207,12 @@ class History(View):
 class KeptEdit(View):
     """A change that was made directly in Infrahub, and that a person has chosen to keep."""
 
-    value: Any = Field(description="What the plan found in Infrahub. Null for a deleted object.")
+    value: Any = Field(
+        description="The manually edited value that was found in Infrahub during planning. Null if the edit "
+        "deleted the object."
+    )
     edit_author: EditAuthor | None = Field(description="Who made the edit, according to the plan.")
-    run_id: str = Field(description="The run that was rejected in order to keep this manual edit.")
+    run_id: str = Field(description="The run that would have overwritten this manual edit, and that a person rejected.")
     decision: Signoff
 
 
@@ -205,15 +220,15 @@ class FieldBlame(Maskable):
     """The value of a field and its origin."""
 
     field: str
-    value: Any = Field(description="The last confirmed value. It is null if there is no `last_change`.")
+    value: Any = Field(description="The value from the field's last confirmed write. Null if `last_change` is null.")
     peer_ids: list[str | None] | None = Field(description="The node ID of each linked object in `value`, where known.")
     owner: str | None = Field(
         description="The source that owns the field. A different source may have written the field last."
     )
     owner_reason: OwnerReason | None = Field(
         default=None,
-        description="Why this source owns the field, if another source also has a value. `taken` means that the field"
-        " was taken from its previous owner, for example with `--force-conflicts`.",
+        description="Why `owner` owns the field, if another source also has a value. `taken` means that the field "
+        "was taken from its previous owner, for example with `--force-conflicts`.",
     )
     claims: list[FieldClaim] = Field(
         default=[], description="The latest value from each source, starting with the field's owner."
@@ -221,7 +236,10 @@ class FieldBlame(Maskable):
     last_change: HistoryEntry | None = Field(
         description="The last confirmed write of the field, or null if there is none."
     )
-    in_doubt: list[HistoryEntry] = Field(description="The later attempts with an unknown outcome, newest first.")
+    in_doubt: list[HistoryEntry] = Field(
+        description="The attempts to write this field that may or may not have succeeded, newest first. Attempts "
+        "before `last_change` are omitted."
+    )
     found: FoundValue | None = Field(
         default=None, description="A value that a run found in Infrahub after `last_change`. It is newer than `value`."
     )
@@ -229,12 +247,18 @@ class FieldBlame(Maskable):
         default=None, description="The manual edit that has replaced `value` in Infrahub."
     )
     former_name: str | None = Field(
-        None, description="If the field was renamed after its last write, the name that it had at that write."
+        None,
+        description="The name that the field had when it was last written. Set only if the field has been renamed "
+        "since then.",
     )
-    is_removed: bool = Field(False, description="Whether a later run found that the schema no longer has the field.")
+    is_removed: bool = Field(
+        False,
+        description="Whether the field was removed from the schema after it was last written, as detected by a run.",
+    )
     inherited_from: int | None = Field(
         default=None,
-        description="The destination ID of the default branch, if this branch inherited `last_change` from it.",
+        description="The destination ID of the default branch. Set only if `last_change` was made on the default "
+        "branch and inherited by this branch.",
     )
 
     @property
@@ -257,13 +281,16 @@ class Blame(View):
 
     node: Node
     fields: list[FieldBlame]
-    claimed_by: list[str] = Field(description="The sources that map the object.")
+    claimed_by: list[str] = Field(description="The sources that supply the object.")
     enriched_by: list[str] = Field(description="The sources that only add values to the object, with `update_only`.")
     unconfirmed: list[UnconfirmedValue] = Field(default=[], description="The values that no source supplies any more.")
     deletion: HistoryEntry | None = Field(
         description="The delete that removed the object. If its outcome is `unknown`, the object may still exist."
     )
-    recorded_delete: HistoryEntry | None = Field(description="The last delete that was recorded but not executed.")
+    recorded_delete: HistoryEntry | None = Field(
+        description="The latest planned deletion of the object that was only recorded in the ledger, and not "
+        "executed in Infrahub."
+    )
     kept_deletion: KeptEdit | None = Field(
         default=None,
         description="Set if the object was deleted manually in Infrahub, and a person chose not to recreate it.",

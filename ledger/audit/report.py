@@ -7,7 +7,7 @@ The summary comes first in the report, but is computed from the changes. The cha
 buffered in a temporary file until the summary is complete. As a result, the summary always agrees with the list, and
 memory use does not grow with the number of changes.
 
-The report confirms that a plan was not approved by the person who committed it. The report also flags a possible
+The report checks that each plan's approver and committer are different people. The report also flags a possible
 self-approval: the approver has the same name as the person who edited the data in the source, such as NetBox. The
 writer accepts such an approval, because the matching name is not proof. The source has its own user accounts, and its
 change log cannot be verified.

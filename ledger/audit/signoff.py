@@ -14,6 +14,8 @@ class Signoff(View):
     """A decision: to approve, accept or resume a run, to keep an edit, or to resolve a conflict."""
 
     principal: Principal
-    actor: str = Field(description="The name of `principal`.")
+    actor: str = Field(
+        description="The name of the person or program that made the decision. See `principal` for details."
+    )
     reason: str
     at: datetime

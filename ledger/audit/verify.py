@@ -161,7 +161,9 @@ class AuditProblem(BaseModel):
     """A failed check."""
 
     check: Check
-    position: int | None = Field(description="The event at which the check failed, or null for a table or a file.")
+    position: int | None = Field(
+        description="The log position of the event that failed the check. Null if the problem is in a table or a file."
+    )
     message: SafeText
 
     def __str__(self) -> str:
@@ -184,8 +186,9 @@ class VerifyReport(LogHead):
     head_recorded_at: datetime | None = Field(default=None, description="The time of the last event.")
     signed_position: int | None = Field(
         default=None,
-        description="The last event that is covered by one of the supplied checkpoints."
-        " A rewrite of later events cannot be detected.",
+        description="The position of the last event that is protected by a signed checkpoint. Only the "
+        "checkpoints supplied for this verification count. A rewrite of later events cannot be "
+        "detected.",
     )
     signed_at: str | None = Field(default=None, description="When the checkpoint at `signed_position` was signed.")
     signed_by: list[str] = Field(default=[], description="The trusted public keys that signed the checkpoint.")
@@ -197,8 +200,8 @@ class VerifyReport(LogHead):
     unsigned_runs: int = Field(default=0, description="The number of runs that have events after `signed_position`.")
     tables_position: int | None = Field(
         default=None,
-        description="The last event that the summary tables include."
-        " Null if the tables were not compared with the log.",
+        description="The position of the last event that has been applied to the ledger's summary tables. Null if "
+        "those tables were not verified.",
     )
     losses: dict[int, LossAccepted] = Field(
         default={},
@@ -464,7 +467,7 @@ class _LogVerifier:
         for position, merge in merges.items():
             head_hash = branch._get_hash(merge.head_position).hex()
             if (branch._opened_branches.get(merge.opened_position), head_hash) != (merge.branch_id, merge.head_hash):
-                message = f"The log of branch '{name}' does not have the events that were merged from that branch."
+                message = f"This merge refers to events that are missing or different in the log of branch '{name}'."
                 self.report.add_problem(Check.MERGES, position, message)
         for problem in branch.report.problems:
             message = f"Event {problem.position:,} of branch '{name}': {problem.message}"

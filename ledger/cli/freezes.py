@@ -48,8 +48,8 @@ def unfreeze(
         bool,
         typer.Option(
             "--only-mine",
-            help="If somebody else has frozen the destination, before or after you, leave it frozen "
-            "and exit with code 8.",
+            help="Unfreeze the destination only if nobody else has frozen it. Otherwise, the destination stays frozen "
+            "and the command exits with code 8.",
         ),
     ] = False,
     actor: ActorOption = None,

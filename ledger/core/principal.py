@@ -42,10 +42,13 @@ class Principal(BaseModel):
         default="claim", description="How the name was verified. `claim` means that the name is unverified."
     )
     via: str | None = Field(
-        default=None, description="The ID of the token, the database login, or the location of the Kafka message."
+        default=None,
+        description="The origin of the name: a token ID, a database login, or the location of a Kafka message.",
     )
     subject: str | None = Field(
-        default=None, description="`ISSUER#SUBJECT` of a person who signed in. Unlike the name, it never changes."
+        default=None,
+        description="The permanent ID of a person who signed in, as `ISSUER#SUBJECT` from the identity provider. "
+        "The ID stays the same if the person's name changes.",
     )
 
     @property

@@ -494,12 +494,13 @@ class SchemaRecorded(Body):
     parents: list[str] | None = Field(
         default=None,
         exclude_if=lambda value: value is None,
-        description="The relationships that link a component to its parent object. Since 0.6.0.",
+        description="The relationships that link a component, such as a port, to its parent object. Added in "
+        "version 0.6.0.",
     )
     relationships: dict[str, RecordedRelationship] = Field(
         default_factory=dict,
         exclude_if=lambda value: not value,
-        description="The kind's relationships, by name. Since 0.7.0.",
+        description="The kind's relationships, by name. Added in version 0.7.0.",
     )
 
 

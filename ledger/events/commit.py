@@ -40,11 +40,14 @@ class Policy(BaseModel):
     on_crash: Literal["resume", "stop"] = "resume"
     allow_destination_change: bool = False
     allow_stale: bool = False
-    allow_deletes: bool = Field(default=False, description="Required for a plan that executes deletes.")
+    allow_deletes: bool = Field(
+        default=False, description="Whether the run may delete objects. Required if the plan executes deletes."
+    )
     freshness: FreshnessMode | None = Field(
         default=None,
-        description="How to check that the plan is up to date. The default is `objects` if the plan includes the "
-        "values that Infrahub had at planning time.",
+        description="How to check that the plan is up to date. `objects` checks whether the plan's objects have "
+        "changed in Infrahub since planning. `none` skips the check. The default is `objects` if the "
+        "plan recorded Infrahub's values.",
     )
     deliver: Delivery = Field(
         default="direct",

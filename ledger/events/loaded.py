@@ -87,12 +87,13 @@ class PlannedChanges(View):
     )
     other_creates: int = Field(
         default=0,
-        description="The number of objects to create, excluding those that undo a manual deletion in Infrahub.",
+        description="The number of objects that the plan would create. Objects that are recreated after a manual "
+        "deletion in Infrahub are not counted.",
     )
     other_updates: int = Field(
         default=0,
-        description="The number of other updates. An update is excluded if all its changes are already counted in "
-        "`renamed`, `edits`, `cleared` or `collapsed`.",
+        description="The number of updates with at least one change that is not counted in `renamed`, `edits`, "
+        "`cleared` or `collapsed`.",
     )
     unstated: dict[str, int] = Field(
         default={},
@@ -103,7 +104,7 @@ class PlannedChanges(View):
         default=0, description="The number of objects that the source will no longer own. The objects stay in Infrahub."
     )
     forced: int = Field(
-        default=0, description="The number of fields whose ownership the plan takes from other sources."
+        default=0, description="The number of fields that the plan's source would take over from other sources."
     )
     # These two fields are omitted at 0, so that runs stored by earlier versions still match a replay of the log.
     renamed: int = Field(

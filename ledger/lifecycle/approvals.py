@@ -85,14 +85,17 @@ class Approval(BaseModel):
         "names the new run that contains them.",
     )
     remainder: str | None = Field(
-        default=None, description="The new run that contains the changes that were neither rejected nor withdrawn."
+        default=None,
+        description="If only some changes were rejected or withdrawn, the new run that contains the remaining changes.",
     )
     withdrawn_by: list[str] = Field(
-        default=[], description="The later runs in which the source stopped asking for some of the rejected changes."
+        default=[],
+        description="The runs that withdrew part of this rejection, because the source no longer asked for some "
+        "of the rejected changes.",
     )
     admission: Literal["passed", "refused", "deferred"] | None = Field(
         default=None,
-        description="The result of the writer's checks after the approval. `deferred` means that the run "
+        description="The result of checking whether the approved run can start. `deferred` means that the run "
         "must wait, because its source still has an open Proposed Change.",
     )
 
@@ -156,7 +159,7 @@ class Approval(BaseModel):
                 "in the meantime."
             )
         if self.request.policy.allow_destination_change:
-            waivers.append("The commit allows the plan to run even if it was made for a different destination.")
+            waivers.append("The commit allows the plan to run even if the plan was made for a different destination.")
         return waivers
 
     @property

@@ -77,7 +77,9 @@ class Proposal(View):
         description="The current URL of the Infrahub server. It differs from `server_url` if the server has moved.",
     )
     branch: str
-    base: str = Field(description="The name of the default branch.")
+    base: str = Field(
+        description="The name of the branch that the Proposed Change merges into, which is the default branch."
+    )
     state: Literal["preparing", "open", "closing", "merged", "rejected", "withdrawn"] = Field(
         default="preparing",
         description="The state of the Proposed Change. `preparing` means that the run has not finished "

@@ -64,12 +64,16 @@ class Attempt(View):
     """The outcome of one attempt at an operation."""
 
     attempt: int
-    outcome: OutcomeName = Field(description="The outcome as originally recorded in the ledger.")
+    outcome: OutcomeName = Field(
+        description="The outcome of this attempt to write, as first recorded. The result of any later check is in "
+        "`effect`."
+    )
     position: Position
     error: str | None = None
     refused: bool = Field(
         default=False,
-        description="Whether Infrahub refused the write. Infrahub may have changed data even so.",
+        description="Whether Infrahub answered the write with an error. Infrahub may have changed data despite "
+        "the error.",
     )
     effect: Effect | None = Field(
         default=None,
@@ -130,8 +134,8 @@ class Failure(View):
     next_action: str | None = None
     remedy: Remedy = Remedy.RETRY
     http_status: int | None = None
-    server_code: str | None = Field(default=None, description="The destination's own error code.")
-    sent: bool | None = Field(default=None, description="Whether the request was sent.")
+    server_code: str | None = Field(default=None, description="The error code that Infrahub returned.")
+    sent: bool | None = Field(default=None, description="Whether the failed request was sent to Infrahub.")
 
     @property
     def cause(self) -> FailureCause:
@@ -257,10 +261,14 @@ class Run(View):
     branch: str = ""
     commit: PlanCommit | None = Field(
         default=None,
-        description="The commit event. Null if the event is invalid, in which case the writer refuses the run.",
+        description="The event that records how the plan was committed. Null if the event is invalid, in which "
+        "case the writer refuses the run.",
     )
     source: str = ""
-    actor: str = Field(default="", description="The name of `committer`.")
+    actor: str = Field(
+        default="",
+        description="The name of the person or program that committed the plan. See `committer` for details.",
+    )
     reason: str = ""
     plan_checksum: str = ""
     planned: int = 0
@@ -302,7 +310,9 @@ class Run(View):
     )
     failure: Failure | None = None
     attempts: list[OperationAttempts] = Field(default=[], description="The operations whose first attempt failed.")
-    timeline: list[RunStep] = Field(default=[], description="The lifecycle events, oldest first.")
+    timeline: list[RunStep] = Field(
+        default=[], description="The events that mark the run's progress, such as its start and end, oldest first."
+    )
     position: Position = Field(default=0, description="The position of the run's latest event in the log.")
     events: int = Field(default=0, description="The number of events that belong to the run.")
     unrecognised_events: int = 0
@@ -310,7 +320,7 @@ class Run(View):
     # What is not in the log, or too large to store. These fields are filled in when the run is read.
 
     command_state: Literal["open", "done", "refused"] = Field(
-        default="open", description="The state of the run's commit command."
+        default="open", description="The processing state of the command that committed the run's plan."
     )
     open_commands: list[OpenCommand] = Field(
         default=[], description="The run's commands that are queued or being executed."
@@ -334,8 +344,8 @@ class Run(View):
     )
     replaced_by: str | None = Field(
         default=None,
-        description="The later run that replaced this run. Null if this run was replaced by a sync that had nothing "
-        "to commit.",
+        description="If `is_replaced` is true, the later run that succeeded. Null if the later sync had nothing "
+        "to commit, and so created no run.",
     )
     successor: str | None = Field(
         default=None,

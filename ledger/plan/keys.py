@@ -10,7 +10,8 @@ There are two checks:
   fields that the mapping lists under ``identifiers``.
 * The value check requires a usable value in each of those fields.
 
-An identity may omit a field of the human-friendly id in three cases, none of which can produce a duplicate (ADR 0003):
+The coverage check has three exceptions, none of which can produce a duplicate (ADR 0003). A field of the human-friendly
+id may be missing from ``identifiers`` in these cases:
 
 * The field has a default, and the create operation does not set the field.
 * A Jinja template computes the field, and the identity contains the template's inputs.

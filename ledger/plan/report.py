@@ -101,7 +101,7 @@ class UnmappedColumn(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    table: SafeText = Field(description="The endpoint or file.")
+    table: SafeText = Field(description="The source's API endpoint or file that contains the unmapped data.")
     name: SafeText = Field(default="", description="The name of the column. Empty if the whole table is unmapped.")
     cause: LossCause = Field(
         description="Why the values are not synced. `filled`: the column has values, but is not mapped to a field."
@@ -126,7 +126,10 @@ class UnmappedValues(BaseModel):
 
     model_config = ConfigDict(frozen=True)
 
-    config_file: SafeText = Field(description="The configuration file to update, on the host that made the plan.")
+    config_file: SafeText = Field(
+        description="The path of the configuration file that contains the mapping. The path refers to the host "
+        "that made the plan."
+    )
     columns: tuple[UnmappedColumn, ...] = ()
 
 
@@ -154,12 +157,13 @@ class Omissions(BaseModel):
         "includes dependent objects, such as a switch's ports.",
     )
     kept_by_run: dict[str, int] = Field(
-        default={}, description="The `kept_objects` count for each run whose deletes were rejected, by run ID."
+        default={},
+        description="A breakdown of `kept_objects`. Each key is the ID of a run whose deletes were rejected.",
     )
     adopted_objects: int = Field(
         default=0,
-        description="The number of objects that have left the source, but are not deleted because they existed in"
-        " Infrahub before the source first synced them.",
+        description="The number of objects that were removed from the source, but are protected from deletion. "
+        "These objects already existed in Infrahub before the source first synced them.",
     )
     unclaimed: int = Field(
         default=0,
@@ -173,8 +177,8 @@ class Omissions(BaseModel):
     )
     unmatched_rows: int = Field(
         default=0,
-        description="The number of source rows that match no object in Infrahub, and create none because of "
-        "`update_only`.",
+        description="The number of source rows that match no object in Infrahub. The `update_only` setting "
+        "prevents these rows from creating objects.",
     )
     has_unselected: bool = Field(
         default=False, description="Whether the `--only` option excluded any changes or problems from the plan."

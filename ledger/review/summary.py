@@ -268,7 +268,7 @@ def print_notes(
     if summary.in_sync:
         notes.append("Nothing to write: this plan has no creates or updates.")
         if saved.claims:
-            notes.append("Applying the plan updates the ledger's record of the values that this source supplies.")
+            notes.append("If you apply the plan, the ledger will record which values this source now supplies.")
     for note in notes:
         printer.add_line(Text(note))
     print_withdrawals(printer, saved)

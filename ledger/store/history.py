@@ -132,8 +132,12 @@ class RecordedMerge(View):
     position: Position = Field(description="The position of the merge event in the log of the default branch.")
     branch: str
     branch_binding_id: int
-    opened_position: Position = Field(description="The position of the first merged event in the log of the branch.")
-    head_position: Position = Field(description="The position of the last merged event in the log of the branch.")
+    opened_position: Position = Field(
+        description="The position of the first merged event, in the event log of the branch that was merged."
+    )
+    head_position: Position = Field(
+        description="The position of the last merged event, in the event log of the branch that was merged."
+    )
     merged_at: datetime = Field(
         description="When the branch was merged. If Infrahub did not report a time, this is when the ledger "
         "recorded the merge."

@@ -104,18 +104,20 @@ class Operation(OperationAttempts, Maskable):
     tier: int | None = None
     step: int | None = Field(
         default=None,
-        description="The step number, if this operation is an additional update of an object that the plan "
-        "writes more than once.",
+        description="A plan can write one object in several steps. If this operation is one of the additional "
+        "updates, this is its step number.",
     )
     destination_id: str | None = None
     node_id: str | None = Field(description="The Infrahub ID of the object that the operation wrote or tried to write.")
     payload: dict[str, Any] | None = None
     cascade: list[RemovedObject] = Field(
-        description="The objects that a delete removes, starting with the object itself. Empty if the plan lists the "
-        "object without deleting it."
+        description="The objects that this operation deletes, starting with the operation's own object. Empty if "
+        "the delete is only recorded, and not executed."
     )
     observed: dict[str, Any] = Field(
-        default={}, description="The previous values, if known. Always empty when operations are listed."
+        default={},
+        description="The values that the object had in Infrahub before the operation, if known. Always empty when "
+        "operations are listed.",
     )
     line: str = Field(
         description="The operation's line in the stored plan, including its newline. Secrets are masked for the "

@@ -134,24 +134,29 @@ class SyncStatus(BaseModel):
     binding_id: int | None = None
     is_document: bool = Field(
         default=False,
-        description="Whether the sync's latest input was a document (a YAML or NDJSON file of Infrahub objects) "
-        "instead of a source with a mapping.",
+        description="Whether the sync's latest input was a document. A document is a YAML or NDJSON file of "
+        "Infrahub objects, which needs no mapping.",
     )
     state: SyncState = Field(
         default="pending",
-        description="The state of the sync. If several states apply, this field has the one that is listed first. "
-        "`pending` means that the sync must run again to confirm that Infrahub is up to date.",
+        description="The state of the sync. If several states apply, the first in the list of allowed values is "
+        "reported. `pending` means that the sync must run again to confirm that Infrahub is up to "
+        "date.",
     )
     schedule: str | None = Field(
         default=None, description="The cron schedule. Null if no worker runs this sync on a schedule."
     )
     next_pass: datetime | None = None
-    served: bool = Field(default=False, description="Whether a worker looked at the schedule in the last minute.")
+    served: bool = Field(
+        default=False, description="Whether a worker process has checked this sync's schedule in the last minute."
+    )
     triggered: bool = False
     running: bool = Field(default=False, description="Whether a scheduled sync is currently making a plan.")
     applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
     paused: bool = False
-    paused_by: str | None = Field(default=None, description="The name of `pauser`.")
+    paused_by: str | None = Field(
+        default=None, description="The name of the person or program that paused the sync. See `pauser` for details."
+    )
     pauser: Principal | None = None
     pause_reason: SafeText | None = None
     freeze: Freeze | None = Field(
@@ -165,26 +170,28 @@ class SyncStatus(BaseModel):
         "sync does not count as successful while a failed write is unresolved.",
     )
     last_duration: float | None = Field(
-        default=None, description="How many seconds the sync took, the last time that it completed."
+        default=None, description="The duration of the most recently completed sync, in seconds."
     )
     last_pass_runs: tuple[str, ...] = Field(
         default=(),
-        description="The IDs of the runs that the sync committed or waited for, the last time that it completed.",
+        description="The IDs of the runs that the most recently completed sync committed or waited for.",
     )
     last_change: datetime | None = None
     last_change_run: str | None = None
     last_run: str | None = None
-    waiting_run: str | None = Field(default=None, description="The first of `waiting_runs`.")
+    waiting_run: str | None = Field(default=None, description="The oldest run that is waiting for a decision.")
     waiting_runs: tuple[str, ...] = Field(default=(), description="The runs that wait for a decision, oldest first.")
     waiting_since: datetime | None = Field(
         default=None, description="When the oldest change in `waiting_runs` began to wait for a decision."
     )
     proposal: Proposal | None = Field(default=None, description="The open Proposed Change.")
-    waiting_titles: dict[str, str] = Field(default={}, description="What each of `waiting_runs` would do, by run id.")
+    waiting_titles: dict[str, str] = Field(
+        default={}, description="A short summary of the changes in each waiting run, by run ID."
+    )
     rejected_runs: tuple[str, ...] = Field(
         default=(),
-        description="The latest rejected runs whose changes the source still asks for. A run is omitted if the "
-        "reviewer only chose to keep objects that the run would have deleted.",
+        description="The most recent runs that were rejected, but whose changes the source still asks for. A run "
+        "is omitted if the rejection only prevented deletes (see `kept_by_run`).",
     )
     rejected_since: datetime | None = Field(
         default=None, description="The time of the oldest rejection in `rejected_runs`."
@@ -198,20 +205,21 @@ class SyncStatus(BaseModel):
         "number includes dependent objects, such as a switch's ports.",
     )
     kept_by_run: dict[str, int] = Field(
-        default={}, description="The `kept_objects` count for each run whose deletes were rejected, by run ID."
+        default={},
+        description="A breakdown of `kept_objects`. Each key is the ID of a run whose deletes were rejected.",
     )
     adopted_objects: int = Field(
         default=0,
-        description="The number of objects that have left the source, but are not deleted because they "
-        "existed in Infrahub before the source first synced them.",
+        description="The number of objects that were removed from the source, but are protected from deletion. "
+        "These objects already existed in Infrahub before the source first synced them.",
     )
     overwritten_edits: int = Field(
         default=0, description="The number of manual edits that `last_change_run` has overwritten."
     )
     unmatched_rows: int = Field(
         default=0,
-        description="The number of source rows that match no object in Infrahub, and create none because of "
-        "`update_only`.",
+        description="The number of source rows that match no object in Infrahub. The `update_only` setting "
+        "prevents these rows from creating objects.",
     )
     unconfirmed_values: int = Field(
         default=0,
@@ -232,7 +240,7 @@ class SyncStatus(BaseModel):
     )
     failing_since: datetime | None = Field(
         default=None,
-        description="When the current series of failures began. The time stays set while the sync tries again.",
+        description="When the current series of failures began. Starting a retry does not clear this time.",
     )
     error_code: SafeText | None = Field(
         default=None, description="The code of `error`, or the cause of a failed write, such as `permission_denied`."

@@ -161,9 +161,10 @@ class BindingsQuery(ApiQuery):
     )
     only: Literal["active", "in_use", "with_conflicts"] | None = Field(
         default=None,
-        description="`in_use` omits branches that have no events, were merged or deleted, or were created for a "
-        "Proposed Change. `active` omits only merged or deleted branches with no pending work. If either filter "
-        "would leave the list empty, that filter is ignored.",
+        description="Restrict the list of destinations. `in_use` omits branches that have no events, were merged "
+        "or deleted, or were created for a Proposed Change. `active` omits only merged or deleted "
+        "branches with no pending work. If either filter would leave the list empty, that filter is "
+        "ignored.",
     )
     one: bool = Field(default=False, description="Return an error unless exactly one destination matches.")
     refresh: bool = Field(
@@ -181,8 +182,12 @@ class BindingRunsQuery(Pagination):
         description="Return only runs that are displayed with this status. `running` also matches `stalled` and "
         "`frozen`.",
     )
-    since: UtcDatetime | None = Field(default=None, description="Only runs committed at or after this time.")
-    until: UtcDatetime | None = Field(default=None, description="Only runs committed before this time.")
+    since: UtcDatetime | None = Field(
+        default=None, description="Return only runs that were committed at or after this time."
+    )
+    until: UtcDatetime | None = Field(
+        default=None, description="Return only runs that were committed before this time."
+    )
     text: str | None = Field(
         default=None,
         max_length=200,
@@ -389,10 +394,10 @@ class ObjectQuery(ApiQuery):
     object: str | None = Field(
         default=None,
         max_length=MAX_IDENTITY_LENGTH,
-        description="One object, in any form that `apply-ledger blame` accepts. The status is 404 if nothing "
-        "matches, or if several unrelated objects match.",
+        description="The object to find, in any form that `apply-ledger blame` accepts. The response is 404 if "
+        "nothing matches, or if several unrelated objects match.",
     )
-    among: BindingList = Field(default=[], description="The destinations in which to look for `object`.")
+    among: BindingList = Field(default=[], description="The IDs of the destinations in which to look for `object`.")
     kind: KindName | None = None
     binding: BindingFilter = None
     limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
@@ -415,7 +420,7 @@ class HistoryQuery(AttemptParameters, ApiQuery):
 class ChangesQuery(ChangeParameters, Pagination):
     """One page of the changes of a destination."""
 
-    limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items.")
+    limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items to return.")
     among: BindingList = Field(
         default=[],
         description="The IDs of additional destinations to search for the names given in `kind` and `object`.",
@@ -432,7 +437,9 @@ class BlameQuery(ApiQuery):
     """The point in time at which to show an object's fields."""
 
     at: Text | None = Field(
-        default=None, description="An event's position in the log, or an ISO 8601 date or time. Defaults to now."
+        default=None,
+        description="Show the object as it was at this point. Give an event's position in the log, or an ISO 8601 "
+        "date or time. Defaults to now.",
     )
 
 
@@ -591,7 +598,9 @@ class EventView(View):
 class EventsQuery(Pagination):
     """Filters for the events of a binding."""
 
-    after: int = Field(default=0, ge=0, le=MAX_BIGINT, description="Start after this position in the log.")
+    after: int = Field(
+        default=0, ge=0, le=MAX_BIGINT, description="Return only the events after this position in the log."
+    )
 
 
 class RunEventsQuery(EventsQuery):
@@ -710,8 +719,8 @@ IdempotencyKey = Annotated[
     str | None,
     Header(
         pattern=r"^[\x21-\x7e]{1,255}$",
-        description="Repeating a request with the same key has no effect. Reusing the key for a different request "
-        "returns 409.",
+        description="A unique key that makes the request safe to retry. Repeating a request with the same key has "
+        "no further effect. Reusing the key for a different request returns 409.",
     ),
 ]
 Traceparent = Annotated[str, Header(description="A W3C trace context to store with the run.")]

@@ -32,7 +32,15 @@ _LIST_PARAMETERS = ("among", "use")
 
 RUN_PATH = "/bindings/{binding_id}/runs/{run_id}"
 
-BindingId = Annotated[int, Path(ge=1, le=MAX_BIGINT, description="An ID from GET /api/v1/bindings.", examples=[1])]
+BindingId = Annotated[
+    int,
+    Path(
+        ge=1,
+        le=MAX_BIGINT,
+        description="The ID of a destination (an Infrahub URL and branch), as listed by GET /api/v1/bindings.",
+        examples=[1],
+    ),
+]
 RunId = Annotated[str, Path(pattern=_NAME, examples=["20261129T1900-0a1b2c3d"])]
 SyncName = Annotated[str, Path(pattern=_NAME, examples=["netbox"])]
 Ordinal = Annotated[
@@ -44,8 +52,8 @@ ObjectKey = Annotated[
     Path(
         pattern=r"^[A-Za-z0-9][A-Za-z0-9_-]{0,127}$",
         description="The object's ID in Infrahub, or the SHA-256 digest of `[kind, identity]` as canonical JSON. "
-        "`identity` contains the object's identifying fields. A digest selects the object that most recently had "
-        "that identity.",
+        "`identity` contains the object's identifying fields, such as its name. If a name has been "
+        "reused for several objects, the digest selects the object that had the name last.",
     ),
 ]
 
@@ -69,7 +77,7 @@ class Pagination(ApiQuery):
     """The parameters that select one page of a list."""
 
     cursor: Cursor = None
-    limit: int = Field(default=50, ge=1, le=MAX_PAGE_SIZE, description="The maximum number of items.")
+    limit: int = Field(default=50, ge=1, le=MAX_PAGE_SIZE, description="The maximum number of items to return.")
 
 
 class AttemptParameters(BaseModel):
@@ -262,7 +270,9 @@ class ApprovalRequest(DecisionRequest):
     """Approve a reviewed plan, or lift its rejection."""
 
     lift: bool = Field(
-        default=False, description="If the plan was rejected, cancel the rejection instead of returning 409."
+        default=False,
+        description="Whether to cancel an earlier rejection of the plan. If false, approving a rejected plan "
+        "returns 409.",
     )
 
 
@@ -293,5 +303,6 @@ class UnfreezeRequest(FreezeRequest):
 
     only_mine: bool = Field(
         default=False,
-        description="Return 409 if somebody else has frozen the destination, even if you have frozen it too.",
+        description="If true, unfreeze the destination only if nobody else has frozen it. If somebody else has, "
+        "the response is 409.",
     )

@@ -190,5 +190,5 @@ def _add_placeholder(entry: DraftEntry, attribute: Attribute, placeholder: Const
     if attribute.choices is not None and placeholder.value not in attribute.choices:
         field.new_choices = [*field.new_choices, placeholder.value]
     field.comments.append(
-        f"Guess: {placeholder.value!r} is used where the source has no value, because the schema needs one."
+        f"Guess: {placeholder.value!r} is used where the source has no value, because the field is mandatory."
     )

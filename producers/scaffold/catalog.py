@@ -113,7 +113,7 @@ class Column(_Data):
         is_usual_unit: Whether a schema that states no unit most likely means ``unit``.
         fractional: Whether a number can have a fraction.
         sparse: Whether some rows may lack it altogether.
-        guess: What the value is, if it is only a guess.
+        guess: A sentence that explains the value, if the value is only a guess. It has no full stop.
         custom_type: The type of a custom field.
         label: What people call it, if the name of its field cannot show that.
         is_added: Whether the user has asked for this column of a file.

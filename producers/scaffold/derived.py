@@ -2,8 +2,9 @@
 
 Most of these objects are placeholders, which exist only to fill a mandatory relationship. Suppose that the schema
 requires a region for every site, and a country for every region. If a site in NetBox has no region, the site is put in
-"unassigned-region", and that region is put in "unassigned-country". Each placeholder gets its own mapping entry, which
-uses the sites as its source rows.
+"unassigned-region", and that region is put in "unassigned-country". Each placeholder gets its own mapping entry. An
+entry must read some source table, so both entries read the table of sites, and produce the placeholder's name instead
+of a site's name.
 """
 
 from __future__ import annotations
@@ -38,7 +39,9 @@ class Deriver:
         self, origin: DraftEntry, relationship: Relationship, kinds: Collection[str], depth: int = 0
     ) -> list[DraftEntry]:
         """Return a placeholder for a relationship of the origin, of the first of ``kinds`` that allows one."""
-        comment = f"Guess: this creates a placeholder, because each {origin.kind.kind} needs a {relationship.name}."
+        comment = (
+            f"Guess: this entry creates a placeholder, because each {origin.kind.kind} needs a {relationship.name}."
+        )
         for kind in self.schema.kinds:
             if kind.kind in kinds:
                 derived = self.derive(origin, kind, self._name_placeholder(origin, kind), comment, depth)

@@ -242,7 +242,7 @@ def _replace_row_ids(entry: DraftEntry, derived: Sequence[DraftEntry]) -> None:
     columns = [entry.fields[name].column for name in entry.identifiers]
     for reader in (entry, *derived):
         reader.id_columns = tuple(dict.fromkeys(column.name for column in columns if column is not None))
-        reader.id_comment = "Guess: used instead of the column 'id', which has duplicates."
+        reader.id_comment = "Guess: id_column identifies the rows, because the column 'id' has duplicates."
 
 
 def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequence[Pair]) -> DraftEntry:

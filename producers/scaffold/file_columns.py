@@ -11,7 +11,7 @@ Column        Example    Result
 ``serial``    FOC1001    Mapped to ``serial_number``. The name and the values fit.
 ``version``   17.10      Not mapped, because no field has that name.
 ``status``    1          Not mapped, because the values do not suit the dropdown.
-``type``      network    Not mapped, because most devices have a different type in Infrahub.
+``type``      network    Not mapped, because the values disagree with Infrahub's values for most devices.
 ``location``  Akron      Not mapped, because NetBox owns that link.
 ``uptime``    86400      Not mapped even if the field exists, because each poll changes the value.
 ============  =========  ===========================================================
@@ -19,9 +19,8 @@ Column        Example    Result
 In two cases, a matching name is enough, without evidence from the values:
 
 * The column is empty, and the field has no values in Infrahub either.
-* The field is a dropdown, and new objects would otherwise get its default choice.
-
-A sync then reports any value that is not a valid choice.
+* The field is a dropdown, and new objects would otherwise get its default choice. If the column has a value that is
+  not a valid choice, the sync reports that value.
 
 The user can also request a column with ``--add``. That column is mapped even without a clear match, and a new field is
 added to the schema if necessary.

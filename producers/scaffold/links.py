@@ -161,7 +161,7 @@ class LinkMapper:
             return self._keep_fitting(entry, relationship, named_afar)
         fitting = self._keep_fitting(entry, relationship, spare)
         return (
-            [replace(fitting[0], guess="this is the only unused column that links to the required kind")]
+            [replace(fitting[0], guess="this column was chosen because no other unused column links to the right kind")]
             if len(fitting) == 1
             else []
         )
@@ -314,7 +314,10 @@ class LinkMapper:
         if matches.keys and not holds_names:  # A sync might take a number for an id.
             field.reference_by = "key"
         if matches.ids >= matches.keys > 0:
-            field.comments.append(f"Guess: {column.name} holds keys. If it holds row ids, set reference_by: id.")
+            field.comments.append(
+                f"Guess: the column {column.name} holds the keys of the linked objects. "
+                "If it holds row ids, set reference_by: id."
+            )
 
     def _map_id_column(self, entry: DraftEntry, relationship: Relationship) -> None:
         """Map a column such as ``rack_id``, if it holds the ids of the peers' rows rather than their keys."""
@@ -407,7 +410,7 @@ class LinkMapper:
 
         name = spellings[0].value
         peer = self._schema.parsed.kinds[min(links[0].kinds)]  # Any will do, if it is the same each time.
-        comment = f"Guess: this creates placeholders, because each {entry.kind.kind} needs a {relationship.name}."
+        comment = f"Guess: this entry creates placeholders, because each {entry.kind.kind} needs a {relationship.name}."
         placeholders = self._deriver.derive(entry, peer, name, comment)
         if not placeholders:  # The report shows the rows without a peer.
             return []
@@ -528,7 +531,9 @@ def _link_by_id(entry: DraftEntry, relationship: Relationship, column: Column, m
     value = Expression.from_column(column)
     field = Field(relationship.name, value, column, reference=relationship.peer, reference_by="id")
     if matches.keys:
-        field.comments.append(f"Guess: {column.name} holds row ids. If it holds keys, set reference_by: key.")
+        field.comments.append(
+            f"Guess: the column {column.name} holds row ids. If it holds keys, such as names, set reference_by: key."
+        )
     entry.fields[relationship.name] = field
 
 

@@ -194,7 +194,7 @@ def render_extension(extension: Extension) -> str:
             lines += ["", f"{section}:"]
         for definition in definitions:
             if not is_new(definition):
-                comment = "Guess: this adds a key to the kind, because a sync needs a key to recognise objects."
+                comment = "Guess: this entry adds a key to the kind, because a sync needs a key to recognise objects."
                 lines += _render_comments([comment], indent=2)
             lines += _render_block(definition, indent=2)
             lines += _render_additions(additions.pop(get_kind(definition), {}), indent=4)

@@ -242,7 +242,7 @@ class Sheet:
         entry = DraftEntry(origin.table, kind, origin.rows, list(origin.filters), is_derived=True)
         if column is None or is_placeholder:
             entry.comments.append(
-                "Guess: this creates a placeholder, because the schema requires a link that the rows do not provide."
+                "Guess: this entry creates a placeholder, because the schema requires a link that the rows lack."
             )
         else:
             entry.comments.append(f"One for each {column.name}.")
@@ -431,7 +431,7 @@ def _fill_attributes(entry: DraftEntry, name: _Value) -> bool:
             value = name
         else:
             return False
-        comment = f"Guess: init chose this value, because the schema requires {attribute.name}."
+        comment = f"Guess: init chose this value, because the schema requires a value for {attribute.name}."
         entry.fields[attribute.name] = Field(attribute.name, value, comments=[comment], is_synthetic=True)
     return True
 

@@ -6,8 +6,9 @@ site ams::
     {"object_types": ["dcim.interface"], "actions": ["view"], "constraints": {"device__site__slug": "ams"}}
 
 Moving a device to ams then adds rows to ``dcim/interfaces``, although the change log mentions only the device. An
-incremental read detects the new rows by asking NetBox for the endpoint's row count. This extra request is unnecessary
-for types without a constraint.
+*incremental read* normally fetches only the rows that the change log mentions, so it would miss these interfaces. To
+detect them, the read also asks NetBox for the endpoint's row count. This extra request is unnecessary for types without
+a constraint.
 
 This module considers the permissions of all users, not just the token's user. At worst, another user's constraint
 causes an unnecessary count request.

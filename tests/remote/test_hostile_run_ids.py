@@ -92,7 +92,7 @@ def test_id_that_is_the_ending_of_another_run_is_ambiguous(scene: Scene) -> None
     assert "another source" in grace.expect(1, "approve", f"mistyped/{ending}", *REASON)
     assert scene.ada.mutations() == 0
 
-    assert f"whole ID is '{ending}'" in grace.expect(0, "reject", ending, *REASON)
+    assert f"ID is exactly '{ending}'" in grace.expect(0, "reject", ending, *REASON)
     assert grace.read(0, "runs", "show", f"lab/{ending}")["state"] == "rejected"
     scene.mallory.expect(0, "commit", copy_plan(scene.hostile, ending.upper()), *scene.hostile_checksum)
     assert whole in grace.expect(64, "approve", ending.upper(), *REASON)

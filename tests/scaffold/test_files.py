@@ -78,7 +78,7 @@ def test_numbers_mean_what_they_match_and_a_tie_is_marked(trial: Trial) -> None:
     [sw2] = [operation for operation in trial.plan() if (operation.payload or {}).get("name") == "sw2"]
     peers = {link.field: list(link.peers) for link in sw2.relationships or ()}
     assert peers == {"rack": [{"name": "101"}], "vlan": [{"vid": 30}], "voice": [{"vid": 2}]}
-    assert "# Guess: voice holds keys." in trial.read()
+    assert "# Guess: the column voice holds the keys of the linked objects." in trial.read()
 
 
 def test_id_that_repeats_is_a_value(trial: Trial) -> None:

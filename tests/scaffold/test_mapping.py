@@ -36,7 +36,7 @@ def test_kinds_and_fields_are_found_by_synonym_label_and_relationship(trial: Tri
     expected = {"serial_no": "007", "inventory": "A1", "operating_system": "EOS", "housed_in": "AMS"}
     assert trial.list_creates("AcmeBox") == {"sw1": expected}
     assert "Guess: this kind was chosen because it is the platform of" in trial.read()
-    assert "Guess: this is the only unused column that links to the required kind" in trial.read()
+    assert "Guess: this column was chosen because no other unused column links to the right kind" in trial.read()
 
 
 def test_one_kind_serves_several_tables_if_their_links_ask_for_it(trial: Trial) -> None:

@@ -348,8 +348,8 @@ async def _check_permissions(
     for problem in problems:
         yield problem
     if not problems:
-        extent = "permissions" if kinds.written else "general permissions"
-        yield _ok(f"The account has the {extent} for {purpose}.")
+        permissions = "permissions" if kinds.written else "general permissions"
+        yield _ok(f"The account has the {permissions} for {purpose}.")
 
 
 def _describe_denial(required: RequiredPermission, denied: Sequence[str], delivery: Delivery | None) -> CheckResult:

@@ -29,7 +29,7 @@ class FreezeResult(View):
     """A destination after it was frozen or unfrozen."""
 
     binding: DestinationBinding
-    was_frozen: bool = Field(description="Whether the destination was frozen before the command.")
+    was_frozen: bool = Field(description="Whether the destination was already frozen before this request.")
     freeze: Freeze | None = Field(description="The freeze that is in force now.")
     queued_runs: list[Run] = Field(description="The runs that will continue after the freeze ends, in queue order.")
 

@@ -66,8 +66,13 @@ class PassRecord(BaseModel, frozen=True):
         default=None,
         description="Whether the source is a document (a file of objects that needs no mapping). Null if unknown.",
     )
-    only_if_in_sync: bool = Field(default=False, description="Update the status only if its state is `in_sync`.")
-    is_waiting: bool = Field(default=False, description="Only mark the summary of the previous pass as outdated.")
+    only_if_in_sync: bool = Field(
+        default=False, description="If true, this record is ignored unless the sync's current state is `in_sync`."
+    )
+    is_waiting: bool = Field(
+        default=False,
+        description="If true, no new result is recorded. Instead, the sync's previous result is marked as outdated.",
+    )
 
 
 class Backend(Protocol):

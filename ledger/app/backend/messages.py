@@ -66,9 +66,15 @@ class Answer(View, Generic[T]):
 class UploadResult(View):
     """The acknowledgement of an upload."""
 
-    commit: PlanCommit = Field(description="The commit to publish to Kafka, with any destination alias resolved.")
+    commit: PlanCommit = Field(
+        description="The commit message to publish to Kafka. If the destination was given by an alias, the "
+        "message names the destination itself."
+    )
     binding_id: int | None
-    receipt: Receipt | None = Field(description="Null if the client must still publish the commit to Kafka.")
+    receipt: Receipt | None = Field(
+        description="The confirmation that the commit was received. Null if the client must still publish the "
+        "commit to Kafka."
+    )
 
 
 class Access(View):
@@ -77,7 +83,9 @@ class Access(View):
     version: str
     name: str
     may_commit: bool
-    unserved: list[DestinationBinding] = Field(description="The caller's destinations that have no worker.")
+    unserved: list[DestinationBinding] = Field(
+        description="The caller's destinations for which no worker process is running."
+    )
     expires_soon: datetime | None = Field(
         default=None, description="The token's expiry time, if the token must be replaced soon."
     )

@@ -40,13 +40,15 @@ class ConflictView(NodeView):
     source: str
     value: Any
     status: ConflictStatus = Field(
-        description="`overruled` means that precedence or a person has decided against `source`."
-        " `prevails` means that `source` wins by precedence, and `chosen` means that a person chose its value."
-        " In those two cases, the source's next run writes the value."
+        description="The state of the conflict. `overruled`: `source` lost, because of the `precedence` setting "
+        "or a person's decision. `prevails`: `source` won because of the `precedence` setting. "
+        "`chosen`: `source` won because a person chose its value. If `source` won, its next run "
+        "writes the value."
     )
-    position: Position = Field(description="The log position at which the conflict had these values.")
+    position: Position = Field(description="The position in the event log at which this conflict was read.")
     precedence_lines: dict[str, str] = Field(
-        description="For each source in an open conflict, the `[destination.precedence]` line that would make it win."
+        description="For each source in an open conflict, the line to add under `[destination.precedence]` to "
+        "make that source win."
     )
 
 

@@ -60,7 +60,9 @@ class ReviewFilter(BaseModel):
 
     model_config = ConfigDict(extra="forbid")
 
-    text: str = Field(default="", max_length=200, description="Words to find in names, fields and values.")
+    text: str = Field(
+        default="", max_length=200, description="Return only changes whose names, fields or values contain these words."
+    )
     kind: str | None = Field(default=None, max_length=128)
     category: Literal[Category, "write"] | None = Field(
         default=None, description="The category of changes to show. `write` selects creates, updates and deletes."
@@ -81,7 +83,7 @@ class PlanReview(View):
     run: Run | None = Field(
         default=None, description="The plan's run, with its commit and approval. Null for a plan read from disk."
     )
-    holds: Sequence[Hold] = Field(default=(), description="Why the plan waits, or will wait, for a decision.")
+    holds: Sequence[Hold] = Field(default=(), description="The reasons why the plan needs approval.")
     hold_summaries: Sequence[HoldSummary] = Field(
         default=(), description="The changes that wait for a decision, summarised by reason."
     )
@@ -95,7 +97,8 @@ class PlanReview(View):
         description="The number of writes that affect all branches, although the plan targets one branch."
     )
     unlisted: int = Field(
-        default=0, description="The number of additional objects whose changes are neither applied nor listed."
+        default=0,
+        description="The number of objects whose changes are skipped, and that are omitted from the list of changes.",
     )
     unlisted_objects: int = Field(
         default=0, description="The number of objects that exist only in Infrahub, and that the plan does not list."

@@ -37,17 +37,22 @@ class BindingView(View):
     id: int
     url: str
     branch: str
-    destination: str = Field(description="The URL and branch as one name.")
+    destination: str = Field(description="The destination's name, which combines its Infrahub URL and its branch.")
     head_position: Position
     head_hash: Sha256
     writer: WriterView
     worker_host: str | None = Field(
         default=None,
-        description="The host of a worker that serves the destination. It is also set while the worker is idle.",
+        description="The host of a worker process that is running for this destination, even if the worker is idle.",
     )
     in_flight: InFlightView | None
-    settle_for: float = Field(description="Seconds until writing resumes after a response from Infrahub was lost.")
-    projected_position: Position = Field(description="The position of the last event included in the derived tables.")
+    settle_for: float = Field(
+        description="The number of seconds until writing resumes. Writing pauses after a response is lost, "
+        "because Infrahub may still be processing the request."
+    )
+    projected_position: Position = Field(
+        description="The position of the last event that has been applied to the ledger's summary tables."
+    )
     open_commands: int = Field(description="The number of commands that are queued or being executed.")
     oldest_open_command_at: datetime | None
     freeze: Freeze | None = Field(

@@ -92,13 +92,21 @@ class Receipt(View):
     plan_checksum: str | None
     binding: DestinationBinding
     binding_id: int | None
-    command_id: str | None = Field(description="null if the command was published to Kafka and is not stored yet.")
-    first: bool | None = Field(description="false if the command is a duplicate and had no effect.")
+    command_id: str | None = Field(
+        description="The ID of the command in the ledger's queue. Null if the command was published to Kafka and "
+        "is not in the queue yet."
+    )
+    first: bool | None = Field(
+        description="Whether the command is new. False if the command is a duplicate, which has no effect."
+    )
     position: int | None
-    message: str | None = Field(description="topic/partition/offset, if the command was published to Kafka.")
+    message: str | None = Field(
+        description="The location of the Kafka message, as `topic/partition/offset`. Set only if the command was "
+        "published to Kafka."
+    )
     message_body: SkipJsonSchema[bytes | None] = Field(default=None, exclude=True, repr=False)
     served: bool | None = Field(
-        description="Whether a worker serves the destination. Null if the commit was sent to Kafka."
+        description="Whether a worker process is running for the destination. Null if the commit was sent to Kafka."
     )
 
 

@@ -1,9 +1,9 @@
 """Wait for a source's earlier runs to finish before a sync creates a new plan (ADR 0033).
 
-Suppose that a CI job commits a plan with a wrong MTU of 150. The job is cancelled, but its run stays in the queue. The
-team corrects the MTU to 1500 in the source and syncs again. Infrahub still has 1500, so a plan created now would be
-empty, and the queued run would then write 150. By waiting for the queued run first, the sync sees the wrong value and
-corrects it.
+Suppose that a port has an MTU of 1500 in Infrahub, and a CI job commits a plan that sets the MTU to 150 by mistake. The
+job is cancelled, but its run stays in the queue. The team corrects the MTU to 1500 in the source and syncs again.
+Infrahub still has 1500, so a plan created now would be empty, and the queued run would then write 150. By waiting for
+the queued run first, the sync sees the wrong value and corrects it.
 
 The sync waits only for runs that are queued or in progress. It does not wait for runs that need an approval or a merge,
 or that are blocked by an earlier Proposed Change.

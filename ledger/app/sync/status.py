@@ -29,7 +29,7 @@ def describe_missing_name(entry: SyncSettings) -> str:
     """Return why an entry without a name is not scheduled, and what to do about it."""
     return (
         f"This sync is not scheduled, because its name cannot be read from {entry.config_file}. "
-        "Correct what `apply-ledger doctor` reports on the worker's host, and restart any worker."
+        "Run `apply-ledger doctor` on the worker's host, fix the problems that it reports, and restart the worker."
     )
 
 

@@ -3,12 +3,13 @@
 Suppose that the source renames a device from ``old`` to ``new``. The rename is not allowed, because another source owns
 the name, or because ``on_drift`` or ``create_only`` protects it.
 
-Any other field could simply be left out of the write. However, operations use names to find their objects and the
-objects that they link to. The whole plan must therefore continue to call the device ``old``, and its interface ``(old,
-eth0)``. This takes two steps:
+Normally, a protected field is simply left out of the write. That is not enough for a name, because operations use names
+to find their objects and the objects that they link to. The whole plan must therefore continue to call the device
+``old``, and its interface ``(old, eth0)``. This takes two steps:
 
-1. :func:`keep_current_names` puts ``old`` into ``row.ref``, and into the references from other rows. The row's name
-   field still contains ``new``. That value is needed to detect conflicts, and to record what the source wants.
+1. Each row has a reference (``row.ref``), which the plan uses to find the row's object. :func:`keep_current_names`
+   changes this reference to ``old``, and does the same for links from other rows. The row's name field still contains
+   ``new``. That value is needed to detect conflicts, and to record what the source wants.
 2. After the conflicts are decided, :func:`align_fields_with_name` sets the name field to ``old`` as well.
 """
 

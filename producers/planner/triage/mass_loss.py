@@ -1,7 +1,8 @@
 """Require approval when a source loses most objects of one kind, or most values of one field (ADR 0035).
 
-Such a loss usually means that the export is faulty. A source *loses* an object if the plan deletes the object or
-releases ownership of it. A source loses a value if the plan clears the value, or if the source stops supplying it.
+Such a loss usually means that the export is faulty. A source *loses* an object if the plan deletes the object. The
+source also loses an object by releasing ownership: the object stays in Infrahub, but no longer belongs to the source. A
+source loses a value if the plan clears the value, or if the source stops supplying it.
 
 Suppose that a source has eight devices. If it loses six devices, or six serial numbers, every change that contributes
 to the loss waits for approval. Each field is counted separately, so three lost serials and three lost descriptions do
@@ -11,8 +12,8 @@ For a field, only the objects that had a value are counted. If only six devices 
 is a mass loss, however many devices there are.
 
 A loss can be spread over several syncs. Earlier losses that await approval are still part of the plan, so they are
-counted automatically. An object may also have disappeared earlier, and be waiting for a grace period to end before it
-is deleted. The plan has no change for such an object, so this module adds the object to the count.
+counted automatically. If a grace period is configured, an object that disappears from the source is not deleted until
+that period ends. In the meantime, the plan has no change for the object, so this module adds the object to the count.
 
 Values are also lost if many distinct values *collapse* into one. For example, a spreadsheet may round all serials to
 2.10235E+11. In contrast, upgrading eight devices from two software versions to one version is not a loss.

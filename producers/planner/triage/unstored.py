@@ -3,14 +3,14 @@
 The storage that a run needs is then proportional to the number of its changes. For example:
 
 * Device sw1 disappeared from the source last week, but was not deleted from Infrahub. The ledger recorded the
-  disappearance at that time, so this plan only counts sw1.
+  disappearance at that time, so the current plan includes sw1 in a total instead of listing the device again.
 * The source's MTU for sw2 is not written, because another source has precedence. The report line for sw2 stays in the
   plan's files, so that reviewers can see it. The line is marked as ``unstored``, so the ledger only counts it.
 * The source has just changed sw3. The ledger stores this update in full.
 
 The plan's files are uploaded when the plan is committed, so a reviewer on another machine can see the ``unstored``
-lines too. This avoids a separate database table of current differences, which would need its own writes, API route and
-permissions.
+lines too. Because the files contain these lines, the database needs no table of current differences. Such a table would
+need its own writes, API route and permissions.
 """
 
 from __future__ import annotations

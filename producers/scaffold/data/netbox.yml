@@ -211,7 +211,7 @@ tables:
       bundle_number:
         value: "name | select('in', '0123456789') | join | int"
         fields: [lag_id, lag_number]
-        guess: the digits of the name
+        guess: this number is taken from the digits in the interface's name
         derived: true
   - name: virtual interface
     endpoint: dcim.interfaces
