@@ -145,8 +145,11 @@ class HistoryEntry(Maskable):
     release: Signoff | None = Field(
         description="The decision to accept a plan that was held only by a guard (a built-in safety check)."
     )
+    resumption: Signoff | None = Field(
+        description="The most recent command to resume the run before this write was attempted, if any."
+    )
     cause: Cause | None = Field(
-        description="If this change is a side effect of writing or deleting another object, that other object."
+        description="The object whose write or deletion caused this change as a side effect, if any."
     )
     found_name: str | None = Field(
         description="The object's name as read from Infrahub, if it differs from the name in the plan."

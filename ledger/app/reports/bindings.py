@@ -51,7 +51,7 @@ class BindingView(View):
         "because Infrahub may still be processing the request."
     )
     projected_position: Position = Field(
-        description="The position of the last event that has been applied to the ledger's summary tables."
+        description="The position of the last event that has been applied to the ledger's derived tables."
     )
     open_commands: int = Field(description="The number of commands that are queued or being executed.")
     oldest_open_command_at: datetime | None
