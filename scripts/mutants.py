@@ -673,7 +673,7 @@ MUTANTS = (
         "tests/branches/test_lives.py::test_run_cannot_be_resumed_on_a_new_branch_of_the_same_name",
     ),
     Mutant(
-        "a schedule's approve_deletes binds every commit of its source",
+        "a schedule's deletes_need_approval binds every commit of its source",
         "ledger/store/policies.py",
         "sources = set(await self._schedules.list_approve_deletes(binding_id))",
         "sources: set[str] = set()",

@@ -25,6 +25,8 @@ from pydantic import (
     BaseModel,
     ConfigDict,
     Field,
+    ModelWrapValidatorHandler,
+    PrivateAttr,
     SecretStr,
     ValidationError,
     field_validator,
@@ -75,6 +77,8 @@ class SyncSettings(BaseModel):
     Attributes:
         name: The name of the schedule. It defaults to the name in ``config_file``, and is empty if that is unreadable.
         prune_adopted: Whether to prune adopted objects too. Their deletes always wait for a person.
+        deletes_need_approval: Whether deletes wait for an approver. Its deprecated name is ``approve_deletes``, which
+            is also its name in events and in the database.
         timeout: The time limit of a pass, in seconds.
     """
 
@@ -89,10 +93,25 @@ class SyncSettings(BaseModel):
     branch: str | None = None
     prune: bool = False
     prune_adopted: bool = False
-    approve_deletes: bool = True
+    deletes_need_approval: bool = Field(
+        default=True, validation_alias=AliasChoices("deletes_need_approval", "approve_deletes")
+    )
     continue_on_error: bool = True
     deliver: Delivery = "direct"
     timeout: float = Field(default=3600.0, gt=0, allow_inf_nan=False)
+
+    _uses_deprecated_key: bool = PrivateAttr(default=False)
+
+    @model_validator(mode="wrap")
+    @classmethod
+    def _detect_deprecated_key(cls, table: Any, validate: ModelWrapValidatorHandler[Self]) -> Self:
+        if not isinstance(table, dict) or "approve_deletes" not in table:
+            return validate(table)
+        if "deletes_need_approval" in table:
+            raise ValueError("approve_deletes and deletes_need_approval are the same setting; remove approve_deletes")
+        entry = validate(table)
+        entry._uses_deprecated_key = True  # noqa: SLF001 - an instance of this class
+        return entry
 
     @model_validator(mode="before")
     @classmethod
@@ -136,6 +155,15 @@ class SyncSettings(BaseModel):
     def path(self) -> Path:
         """The path of the configuration file or document."""
         return Path(str(self.config_file or self.document))
+
+    def list_deprecations(self) -> list[str]:
+        """Return a warning for each deprecated key that the entry uses."""
+        if not self._uses_deprecated_key:
+            return []
+        return [
+            f"The setting approve_deletes of sync {self.label!r} is deprecated. "
+            "Rename it to deletes_need_approval, and keep its value."
+        ]
 
     def read_source_name(self) -> str | None:
         """Return the name under which the sync owns objects, or None if its file is unreadable."""
@@ -452,6 +480,10 @@ class Settings(BaseSettings):
         """Refuse the name of a schedule in a policy. Its source would rank last, or escape its scope."""
         self.reject_schedule_names(destination.precedence.source_names, f"The precedence of {destination.binding}")
         self.reject_schedule_names(destination.scopes, f"A scope of {destination.binding}")
+
+    def list_deprecations(self) -> list[str]:
+        """Return a warning for each deprecated key that the settings use."""
+        return [warning for entry in self.sync for warning in entry.list_deprecations()]
 
     def require_destinations(self) -> tuple[DestinationSettings, ...]:
         """Return the declared destinations. Raise ``ConfigurationError`` if there are none, or one names a schedule."""

@@ -113,7 +113,7 @@ def advise_role(settings: Settings, *, read_only: bool = False) -> Role:
     if read_only:
         return Role.READER
     has_approval_rule = any(destination.require_approval != "never" for destination in settings.destination)
-    has_deletes_to_approve = any(entry.prune and entry.approve_deletes for entry in settings.sync)
+    has_deletes_to_approve = any(entry.prune and entry.deletes_need_approval for entry in settings.sync)
     return Role.APPROVER if has_approval_rule or has_deletes_to_approve else Role.OPERATOR
 
 

@@ -431,6 +431,11 @@ def _describe_policy(policy: PolicyChanged) -> dict[str, str]:
     return {name: _describe_setting(value) for name, value in policy if name != "set_by"}
 
 
+def _get_settings_key(policy_field: str) -> str:
+    """Return the key in ``apply-ledger.toml`` that sets a field of the event ``policy.changed``."""
+    return "deletes_need_approval" if policy_field == "approve_deletes" else policy_field
+
+
 def _describe_setting(value: Any) -> str:
     match value:
         case ApprovalRules():
@@ -511,6 +516,7 @@ def _create_environment() -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {"value": partial(format_value, limit=None), "count": format_count}
+    environment.filters["settings_key"] = _get_settings_key
     environment.globals.update(label_equal_values=label_equal_values, setting_titles=_SETTING_TITLES)
     environment.globals.update(describe_source_edits=describe_source_edits, merge_source_edits=merge_source_edits)
     environment.globals.update(describe_setting=_describe_setting, effect_labels=EFFECT_LABELS)

@@ -54,10 +54,16 @@ class Invocation:
 
     @cached_property
     def settings(self) -> Settings:
-        """The settings. Reading them for the first time also configures logging."""
+        """The settings. Reading them for the first time also configures logging, and warns of deprecated keys."""
         settings = load_settings(config=self.config)
         configure_logging("info" if self.verbose else settings.log_level, structured=self.command in _SERVICES)
+        for warning in settings.list_deprecations():
+            self.create_reporter().warning(warning)
         return settings
+
+    def create_reporter(self) -> ServiceReporter | TerminalReporter:
+        """Return a reporter that logs for a long-running command, and prints for any other command."""
+        return ServiceReporter() if self.command in _SERVICES else TerminalReporter()
 
 
 def get_settings(context: typer.Context) -> Settings:
@@ -79,7 +85,7 @@ def call_app(
     """
     invocation: Invocation = context.obj
     settings = invocation.settings
-    reporter = ServiceReporter() if invocation.command in _SERVICES else TerminalReporter()
+    reporter = invocation.create_reporter()
 
     async def call() -> T:
         async with Context.open(settings, reporter=reporter, actor=actor) as app:

@@ -137,7 +137,10 @@ class TamperingError(ApplyLedgerError):
 
 
 class RefusalError(ApplyLedgerError):
-    """A plan or its commit was refused. All four parts of the explanation are required (G11)."""
+    """A plan or its commit was refused.
+
+    All four parts of the explanation are required (G11).
+    """
 
     exit_code = ExitCode.REFUSED
 

@@ -64,7 +64,10 @@ class OtherLedgerError(LostEventsError):
 
 
 class LeaseHeldError(StoreError):
-    """Another process holds the lease. For a writer's lease, ``facts`` has its ``host``, ``since`` and ``seconds``."""
+    """Another process holds the lease.
+
+    For a writer's lease, ``facts`` has its ``host``, ``since`` and ``seconds``.
+    """
 
     exit_code = ExitCode.BUSY
 

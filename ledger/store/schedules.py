@@ -50,7 +50,7 @@ class ScheduleQueries:
         return bool(await self._session.fetch_value("has_pruning_schedule", source, url))
 
     async def list_approve_deletes(self, binding_id: int) -> list[str]:
-        """Return the sorted sources whose schedule has ``approve_deletes``."""
+        """Return the sorted sources whose schedule has the setting ``deletes_need_approval``."""
         return [row["source"] for row in await self._session.fetch_all("approve_deletes", binding_id)]
 
     async def read_clock(self, name: str) -> datetime | None:

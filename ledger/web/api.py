@@ -88,6 +88,7 @@ from ledger.web.pagination import (
     stream_download,
 )
 from ledger.web.parameters import (
+    CLI_ONLY,
     MAX_BIGINT,
     MAX_IDENTITY_LENGTH,
     RUN_PATH,
@@ -115,6 +116,7 @@ from ledger.web.parameters import (
     SyncName,
     Text,
     UnfreezeRequest,
+    declare_cli_parameter,
     reject_other_version,
     reject_repeated_keys,
 )
@@ -159,15 +161,17 @@ class BindingsQuery(ApiQuery):
     run: Text | None = Field(
         default=None, description="Return only the destinations that this run was committed to, in commit order."
     )
-    only: Literal["active", "in_use", "with_conflicts"] | None = Field(
+    only: Literal["active", "in_use", "with_conflicts"] | None = declare_cli_parameter(
         default=None,
         description="Restrict the list of destinations. `in_use` omits branches that have no events, were merged "
         "or deleted, or were created for a Proposed Change. `active` omits only merged or deleted "
         "branches with no pending work. If either filter would leave the list empty, that filter is "
         "ignored.",
     )
-    one: bool = Field(default=False, description="Return an error unless exactly one destination matches.")
-    refresh: bool = Field(
+    one: bool = declare_cli_parameter(
+        default=False, description="Return an error unless exactly one destination matches."
+    )
+    refresh: bool = declare_cli_parameter(
         default=False, description="Before responding, ask Infrahub whether an open branch has been merged."
     )
 
@@ -208,7 +212,9 @@ class RunsQuery(BindingRunsQuery):
     messages: bool = Field(
         default=False, description="Include error messages, if the caller's role is allowed to read events."
     )
-    count: bool = Field(default=False, description="Also return the number of runs in the ledger, as `total`.")
+    count: bool = declare_cli_parameter(
+        default=False, description="Also return the number of runs in the ledger, as `total`."
+    )
 
 
 class RunIdsQuery(ApiQuery):
@@ -274,9 +280,9 @@ async def list_runs(service: Service, caller: CurrentCaller, query: Annotated[Ru
     return RunPage(items=runs, next=page.next, total=total)
 
 
-@_runs.get("/run-ids")
+@_runs.get("/run-ids", deprecated=True, description=f"Return up to five run IDs that end with `ending`. {CLI_ONLY}")
 async def list_run_ids(service: Service, query: Annotated[RunIdsQuery, Query()]) -> list[str]:
-    """Return up to five run IDs that end with `ending`. The command line uses this route to expand a short ID."""
+    """Expand a short run ID for the command line."""
     return await service.ledger.inbox.list_run_ids(query.ending, query.source, query.checksum)
 
 
@@ -397,7 +403,9 @@ class ObjectQuery(ApiQuery):
         description="The object to find, in any form that `apply-ledger blame` accepts. The response is 404 if "
         "nothing matches, or if several unrelated objects match.",
     )
-    among: BindingList = Field(default=[], description="The IDs of the destinations in which to look for `object`.")
+    among: BindingList = declare_cli_parameter(
+        default=[], description="The IDs of the destinations in which to look for `object`."
+    )
     kind: KindName | None = None
     binding: BindingFilter = None
     limit: int = Field(default=50, ge=1, le=MAX_ITEMS)
@@ -421,7 +429,7 @@ class ChangesQuery(ChangeParameters, Pagination):
     """One page of the changes of a destination."""
 
     limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items to return.")
-    among: BindingList = Field(
+    among: BindingList = declare_cli_parameter(
         default=[],
         description="The IDs of additional destinations to search for the names given in `kind` and `object`.",
     )

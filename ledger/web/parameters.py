@@ -7,7 +7,7 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 from contextlib import suppress
-from typing import Annotated
+from typing import Annotated, Any
 
 from fastapi import Path, Request
 from pydantic import BaseModel, ConfigDict, Field
@@ -65,6 +65,14 @@ KindName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_]{1,128}$", examples=["Dci
 BindingList = Annotated[list[Annotated[int, Field(ge=1, le=MAX_BIGINT)]], Field(max_length=1000)]
 Text = Annotated[str, Field(max_length=2048, pattern=r"^[^\x00]*$")]
 Cursor = Annotated[str | None, Field(max_length=1024, description="The value of `next` from the previous page.")]
+
+CLI_ONLY = "Deprecated for outside use: it exists only for apply-ledger's command line, and may change after 1.1."
+"""The end of the description of a route or parameter that is not a stable interface."""
+
+
+def declare_cli_parameter(*, default: Any, description: str) -> Any:
+    """Return the field of a query parameter that is deprecated for all clients except the command line."""
+    return Field(default=default, description=f"{description} {CLI_ONLY}", json_schema_extra={"deprecated": True})
 
 
 class ApiQuery(BaseModel):

@@ -12,6 +12,7 @@ from scripts.docs import (
     cli,
     document_schema,
     errors,
+    interfaces,
     message_schemas,
     metrics,
     openapi,
@@ -19,7 +20,7 @@ from scripts.docs import (
 )
 from scripts.paths import ROOT
 
-_MODULES = (classification, cli, errors, metrics, openapi, rules)
+_MODULES = (classification, cli, errors, interfaces, metrics, openapi, rules)
 
 GENERATORS: dict[Path, Callable[[], str]] = {
     **{module.PAGE: module.render for module in _MODULES},

@@ -203,6 +203,7 @@ async def test_policy_before_the_first_run_is_the_starting_rule(recording: Recor
     report = await read_report(recording.ledger)
     assert "They did not change in the period" in report["rules"]
     assert "max_deletes 600 " in report["rules"]
+    assert "deletes_need_approval" in report["rules"]  # The event has another name for this setting.
     assert "policy" not in report
 
 

@@ -205,7 +205,7 @@ async def test_entry_prunes_by_hand_only_under_a_recorded_rule(site: Installatio
     site.write("ab")
     assert count_deletes(cli) == (0, True)
 
-    await site.sync(prune=False, approve_deletes=False)
+    await site.sync(prune=False, deletes_need_approval=False)
     assert "Add --prune" in cli.expect(0, *SYNC)
     assert count_deletes(cli) == (0, True)  # The manual pass has not recorded the entry's rule.
 

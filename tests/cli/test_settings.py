@@ -212,7 +212,9 @@ ENTRY = '[[sync]]\nname = "a"\ndocument = "a.yml"\nschedule = "0 2 * * *"\n'
         (ENTRY.replace("0 2 * *", "0 2 30 2"), "not a cron expression"),
         (ENTRY.replace("[[sync]]", "[sync]"), "double brackets"),
         (ENTRY + 'config_file = "b.yml"', "either config_file or document"),
-        (ENTRY + "aprove_deletes = false", "approve_deletes"),
+        (ENTRY + "delete_needs_approval = false", "deletes_need_approval"),
+        (ENTRY + "approve_deletes = true\ndeletes_need_approval = true", "remove approve_deletes"),
+        (ENTRY + 'approve_deletes = "sometimes"', "approve_deletes: Input should be a valid boolean"),
         (ENTRY + 'timezone = "Mars/Base"', "invalid timezone"),
         (ENTRY.replace('name = "a"', ""), "a document needs a name"),
         (ENTRY * 2, "used twice"),
@@ -222,6 +224,15 @@ def test_invalid_entry_is_explained(tmp_path: Path, text: str, message: str) -> 
     (path := tmp_path / "settings.toml").write_text(text)
     with pytest.raises(ConfigurationError, match=message):
         load_settings(config=path)
+
+
+@pytest.mark.parametrize("value", [True, False])
+@pytest.mark.parametrize(("key", "warnings"), [("deletes_need_approval", 0), ("approve_deletes", 1)])
+def test_deprecated_key_keeps_its_meaning(tmp_path: Path, key: str, warnings: int, value: bool) -> None:
+    (path := tmp_path / "settings.toml").write_text(f"{ENTRY}{key} = {str(value).lower()}")
+    settings = load_settings(config=path)
+    assert settings.sync[0].deletes_need_approval is value
+    assert len(settings.list_deprecations()) == warnings
 
 
 def test_entry_uses_its_time_zone_and_folder(tmp_path: Path) -> None:
@@ -237,7 +248,7 @@ def test_entry_uses_its_time_zone_and_folder(tmp_path: Path) -> None:
         ("", "", "operator"),
         ("require_approval = { more_than = 200 }", "", "approver"),
         ("", "prune = true", "approver"),
-        ("", "prune = true\napprove_deletes = false", "operator"),
+        ("", "prune = true\ndeletes_need_approval = false", "operator"),
     ],
 )
 def test_advised_token_can_decide_on_what_the_settings_hold(

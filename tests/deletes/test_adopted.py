@@ -39,7 +39,7 @@ async def net(app: Application, context: Context, cli: CommandLine) -> Network:
 
 async def run_schedule(net: Network, **settings: Any) -> SyncStatus:
     """Run a scheduled pass to which no approval rule applies."""
-    entry = SyncSettings(config_file=net.write(), schedule="@daily", approve_deletes=False, **settings)
+    entry = SyncSettings(config_file=net.write(), schedule="@daily", deletes_need_approval=False, **settings)
     await run_pass(net.context, entry)
     return await get_sync(net.context, "net")
 

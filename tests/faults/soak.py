@@ -50,7 +50,7 @@ name = "NAME"
 config_file = "NAME.yml"
 schedule = "*/15 * * * * *"
 prune = true
-approve_deletes = false
+deletes_need_approval = false
 """
 
 

@@ -65,9 +65,9 @@ async def test_request_shows_its_age_once_a_pass_has_failed(site: Installation, 
 
 @pytest.mark.slow
 async def test_operator_decides_on_a_guard_in_their_own_name(site: Installation, private_dsns: dict[str, str]) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     site.write("a")
-    run = await site.app.get_run(str((await site.sync(approve_deletes=False)).waiting_run))
+    run = await site.app.get_run(str((await site.sync(deletes_need_approval=False)).waiting_run))
     body = {"expected_checksum": run.plan_checksum, "reason": "CHG-1"}
     runs = f"{BASE}/bindings/1/runs"
     async with served(private_dsns, commands=site.context) as api, api.client(Role.OPERATOR) as operator:

@@ -68,7 +68,7 @@ async def test_filter_that_starts_to_see_into_a_list_counts_as_changed(site: Ins
         site.cli.source(*({"name": name, "description": "old", "labels": labels.get(name)} for name in "abcde"))
         filters = '    filters: [{field: labels.slug, operation: "!=", value: no-sync}]\n'
         (site.cli.folder / "config.yml").write_text(CONFIGURATION + filters)
-        await site.sync(approve_deletes=False)
+        await site.sync(deletes_need_approval=False)
 
     excluded = [{"slug": "no-sync"}]
     await sync()  # The filter sees only nulls, as it did with any rows in version 0.5.0.
@@ -83,25 +83,25 @@ async def test_filter_that_starts_to_see_into_a_list_counts_as_changed(site: Ins
 @pytest.mark.slow
 async def test_changed_settings_hold_only_deletes_until_they_are_approved(site: Installation) -> None:
     site.write("abcde")
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     write_filtered(site, "abcde", hidden="e", description="new")
-    await site.sync(approve_deletes=False, prune=False)  # This releases the hidden row, and must confirm nothing.
+    await site.sync(deletes_need_approval=False, prune=False)  # This releases the hidden row, and must confirm nothing.
     assert (site.read()["a"], await describe_waiting(site)) == ("new", {})
 
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     assert await describe_waiting(site) == {"e": "source_changed"}
     await decide(site, approve=True)
     write_filtered(site, "abc", hidden="e", description="new")
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     assert sorted(site.read()) == ["a", "b", "c"]
 
 
 @pytest.mark.slow
 async def test_pass_that_sees_every_known_row_confirms_new_settings(site: Installation) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     for names in ("abc", "ab"):
         write_filtered(site, names, hidden="z")
-        await site.sync(approve_deletes=False)
+        await site.sync(deletes_need_approval=False)
     assert sorted(site.read()) == ["a", "b"]
 
 
@@ -117,32 +117,32 @@ def add_platforms(site: Installation, **options: object) -> None:
 
 @pytest.mark.parametrize("update_only", [False, True])
 async def test_entry_for_a_new_kind_holds_no_other_delete(site: Installation, update_only: bool) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     for names in ("ab", "a"):  # The second pass shows that the first has confirmed the new entry.
         site.write(names)
         add_platforms(site, update_only=update_only)
-        await site.sync(approve_deletes=False)
+        await site.sync(deletes_need_approval=False)
         assert sorted(site.read()) == list(names)
 
 
 async def test_entry_for_a_new_kind_does_not_confirm_a_narrower_filter(site: Installation) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     write_filtered(site, "abc", hidden="c")
     add_platforms(site)
     for _ in range(2):
-        await site.sync(approve_deletes=False)
+        await site.sync(deletes_need_approval=False)
         assert await describe_waiting(site) == {"c": "source_changed"}
 
 
 async def test_kind_that_returns_with_a_narrower_filter_holds_only_its_own_deletes(site: Installation) -> None:
     add_platforms(site)
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     site.write("abc")
     site.cli.sync("--allow-rowcount-drop")
 
     site.write("ab")
     add_platforms(site, filters=[{"field": "name", "operation": "!=", "value": "ios"}])
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     assert await describe_waiting(site) == {"ios": "source_changed"}
 
 
@@ -160,23 +160,23 @@ async def test_no_option_takes_a_delete_past_the_rule_of_a_schedule(site: Instal
 @pytest.mark.slow
 @pytest.mark.main_scenario
 async def test_wrong_export_is_held_and_withdrawn_when_the_right_one_is_back(site: Installation) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     site.write("xyz")
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     assert await describe_waiting(site) == dict.fromkeys("abcxyz", "mass_delete")
     site.write("abc")
-    status = await site.sync(approve_deletes=False)
+    status = await site.sync(deletes_need_approval=False)
     assert (status.state, await describe_waiting(site), sorted(site.read())) == ("in_sync", {}, ["a", "b", "c"])
 
 
 @pytest.mark.slow
 @pytest.mark.rules("C55")
 async def test_mass_delete_stays_held_below_the_threshold_until_the_option_releases_it(site: Installation) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     site.write("a")
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     site.write("ab")
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     assert await describe_waiting(site) == {"c": "mass_delete"}
     await site.app.sync(site.cli.folder / "config.yml", PlanOptions(prune=True, allow_rowcount_drop=True))
     assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
@@ -185,7 +185,7 @@ async def test_mass_delete_stays_held_below_the_threshold_until_the_option_relea
 @pytest.mark.rules("S35")
 @pytest.mark.slow
 async def test_delete_of_a_document_is_held_without_prune(site: Installation) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     document = site.cli.folder / "tags.ndjson"
     document.write_text(json.dumps({"@type": "destroy", "object": "BuiltinTag", "value": {"name": "c"}}))
     command = ("sync", "--document", document.name, "--name", "tags", "--yes")
@@ -233,23 +233,25 @@ async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
     assert [state.claimants for state in ownership.objects.values()] == [["tags"]]
 
 
-@pytest.mark.parametrize("approve_deletes", [False, pytest.param(True, marks=pytest.mark.slow)])
-async def test_forbidden_deletes_are_a_problem_while_updates_flow(site: Installation, approve_deletes: bool) -> None:
+@pytest.mark.parametrize("deletes_need_approval", [False, pytest.param(True, marks=pytest.mark.slow)])
+async def test_forbidden_deletes_are_a_problem_while_updates_flow(
+    site: Installation, deletes_need_approval: bool
+) -> None:
     site.cli.declare("max_deletes = 0")
     site.cli.expect(ExitCode.DONE, *SYNC)  # This records the limit.
     site.write("abcde")
-    await site.sync(approve_deletes=approve_deletes)
+    await site.sync(deletes_need_approval=deletes_need_approval)
     site.write("abc", description="new")
-    status = await site.sync(approve_deletes=approve_deletes)
+    status = await site.sync(deletes_need_approval=deletes_need_approval)
     assert (status.state, [(problem.key, problem.count) for problem in status.problems]) == (
         "problems",
         [("max_deletes", 2)],
     )
     assert site.read() == {"a": "new", "b": "new", "c": "new", "d": "old", "e": "old"}
-    assert (await site.sync(approve_deletes=approve_deletes)).last_run == status.last_run
+    assert (await site.sync(deletes_need_approval=deletes_need_approval)).last_run == status.last_run
 
     site.write("abcde", description="new")
-    status = await site.sync(approve_deletes=approve_deletes)
+    status = await site.sync(deletes_need_approval=deletes_need_approval)
     assert (status.problems, status.state) == ((), "in_sync")
 
 
@@ -258,7 +260,7 @@ async def test_creates_of_a_wrong_export_stay_held_if_its_deletes_are_forbidden(
     site.cli.declare("max_deletes = 0")
     site.cli.expect(ExitCode.DONE, *SYNC)
     site.write("xyz")
-    status = await site.sync(approve_deletes=False)
+    status = await site.sync(deletes_need_approval=False)
     assert [problem.key for problem in status.problems] == ["max_deletes"]
     assert await describe_waiting(site) == dict.fromkeys("xyz", "mass_delete")
 
@@ -318,10 +320,10 @@ async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(si
 async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: Installation) -> None:
     for names in ("abcde", "abced"):
         write_tracked(site, *make_tags(names))
-        await site.sync(approve_deletes=False)
+        await site.sync(deletes_need_approval=False)
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
     write_tracked(site, *make_tags("a", "poison"), *make_tags("bce"))  # Half of the swap is gone.
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     assert (await describe_waiting(site)).get("e") == "reassigned_ids"
 
 

@@ -562,7 +562,7 @@ def miss_row(scene: Scene) -> Event | None:
         return Event(f"{row} is missing", rival=_find_source(row.item))
     prefers_shared = scene.source == MONITORING or scene.rng.random() < 0.6
     item = _pick_shared(scene) if prefers_shared else scene.pick(DEVICE, PORT)
-    is_careful = settings.approve_deletes or settings.has_grace_period or not settings.prune
+    is_careful = settings.deletes_need_approval or settings.has_grace_period or not settings.prune
     if item is None or not scene.find_synced_node(item) or not (is_careful or scene.source == MONITORING):
         return None
     if {item, item.parent} & {*scene.model.twins.values()}:  # Its twin would take its node.

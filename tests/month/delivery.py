@@ -74,7 +74,7 @@ def build_schedules(model: Model, deliver: str) -> str:
     lines = []
     for source in model.sources.values():
         lines += ["[[sync]]", f'name = "{source.name}"', f'config_file = "{source.name}.yml"', 'schedule = "@daily"']
-        lines += [f"approve_deletes = {str(source.approve_deletes).lower()}"]
+        lines += [f"deletes_need_approval = {str(source.deletes_need_approval).lower()}"]
         lines.append(f'deliver = "{deliver}"')
     return "\n".join(lines)
 

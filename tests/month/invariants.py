@@ -77,7 +77,7 @@ def an_object_gets_one_node(history: History, writes: Writes) -> Violations:
 def a_delete_has_consent(history: History, writes: Writes) -> Violations:
     """A delete needs an approval, unless its sync prunes and has no rule for deletes."""
     settings = history.model.sources[writes.source]
-    if settings.approve_deletes or not settings.prune:
+    if settings.deletes_need_approval or not settings.prune:
         for node in writes.deleted:
             if node.id not in writes.approved:
                 yield f"{node} was deleted without approval."

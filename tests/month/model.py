@@ -218,7 +218,7 @@ class Source:
     name: str
     sync_name: str
     on_drift: OnDrift
-    approve_deletes: bool
+    deletes_need_approval: bool
     prune: bool
     blank: str | None = ""
     token: str = "token-0"

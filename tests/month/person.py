@@ -148,7 +148,7 @@ class Person:
 
     async def lift_mixed_rejections(self, source: str, nodes: Nodes) -> None:
         """Lift each rejection with a right delete among other changes, if a rule lets her decide on deletes again."""
-        if not self._model.sources[source].approve_deletes:
+        if not self._model.sources[source].deletes_need_approval:
             return
         for run, changes in group_by_request(await self.list_rejected(source)).items():
             await self._look_up_owners(changes)

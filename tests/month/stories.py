@@ -74,7 +74,7 @@ async def twin_with_ports(month: Month) -> bool:
 async def retirement_during_review(month: Month) -> bool:
     """Something is retired, and before anybody has approved that, something else is."""
     for source, settings in month.model.sources.items():
-        if source in (*DEVICE_SOURCES, FACILITIES) and settings.prune and settings.approve_deletes:
+        if source in (*DEVICE_SOURCES, FACILITIES) and settings.prune and settings.deletes_need_approval:
             for _ in range(2):
                 month.note(retire(month.build_scene(source)))
                 await month.run_pass(source)

@@ -26,9 +26,10 @@ from ledger.plan.manifest import plan_checksum
 from ledger.plan.read import RawPlanArtifact, parse_artifact, read_raw_artifact
 from ledger.plan.saved import SavedPlan, verify_stored_plan
 from ledger.plan.validate import validate_operations
-from ledger.plan.verify import check_plan, check_stored_plan, verify_plan
+from ledger.plan.verify import _check_files, check_plan, check_stored_plan, verify_plan
 from ledger.review.document import build_review_document
 from ledger.review.render import render_review
+from scripts.docs import errors
 from tests.support.plans.artifacts import CONFIG_VERSION, RUN_ID, write_plan, write_snapshot
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.plans.validation import coverage_line, create, pair, ref, update
@@ -283,3 +284,10 @@ def test_any_forged_value_gives_findings_or_a_harmless_review(intact: RawPlanArt
         render_review(saved, Console(file=output, width=500, color_system=None), detail=True)
         assert "\x1b" not in output.getvalue()
         json.dumps(build_review_document(saved))
+
+
+def test_error_reference_lists_the_name_of_each_check(intact: RawPlanArtifact) -> None:
+    undecodable = RawPlanArtifact(intact.run_dir, {**intact.files, MANIFEST_FILE: b"{"})
+    failures = verify_plan(artifact=undecodable, run_id=RUN_ID, config_version=None, write_surface_missing_on="Other")
+    codes = {failure.code for failure in failures} | set(_check_files(intact, RUN_ID, CONFIG_VERSION))
+    assert codes - set(errors.list_codes()) == set(), "Describe these codes in scripts/docs/errors.py."

@@ -46,7 +46,7 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
         await expect(problem).to_have_count(0)
 
         site.write("a", description="corrected")
-        held = str((await site.sync(approve_deletes=False)).waiting_run)
+        held = str((await site.sync(deletes_need_approval=False)).waiting_run)
         await site.app.reject(held, reason="in use")
         await expect(state).to_have_text("rejected")
         await expect(page.locator(".problems")).to_contain_text(f"apply-ledger approve {held}")

@@ -10,13 +10,17 @@ from typing import TYPE_CHECKING
 
 import pytest
 import typer
+from starlette.exceptions import HTTPException
 from typer.core import TyperGroup
 from typer.main import get_command
 
 from ledger.cli.main import build_cli
 from ledger.core.exit_codes import ExitCode
-from scripts.docs import cli, errors
+from ledger.lifecycle.failure_causes import FailureCause
+from ledger.web.problems import _HTTP_ERRORS, build_problem
+from scripts.docs import cli, errors, interfaces
 from scripts.docs.__main__ import GENERATORS
+from scripts.paths import ROOT
 
 if TYPE_CHECKING:
     from typer._click import Command
@@ -79,3 +83,21 @@ def test_every_error_has_a_description() -> None:
 def test_only_a_waiting_run_has_the_approval_exit_code() -> None:
     codes = [error.code for error in errors.collect_errors() if error.exit_code is ExitCode.APPROVAL_MISSING]
     assert codes == ["ApprovalMissingError"]
+
+
+def test_error_reference_lists_the_codes_that_have_no_class() -> None:
+    codes = {cause.value for cause in FailureCause}
+    codes.update(build_problem(HTTPException(status)).code for status in _HTTP_ERRORS)
+    for package in errors.PACKAGES:
+        for path in (ROOT / package).rglob("*.py"):
+            codes.update(re.findall(r'"([A-Z]\w+Error)"', path.read_text(encoding="utf-8")))
+    for path in (ROOT / "sql").rglob("*.sql"):
+        codes.update(re.findall(r"'([A-Z]\w+Error)'", path.read_text(encoding="utf-8")))
+
+    assert "WriterDiedError" in codes
+    assert codes - set(errors.list_codes()) == set(), "Describe these codes in scripts/docs/errors.py."
+
+
+def test_no_stable_interface_has_disappeared() -> None:
+    missing = interfaces.read_snapshot() - interfaces.collect_interfaces()
+    assert sorted(missing) == [], "Only a major version may remove these. See docs/reference/support.md."

@@ -113,9 +113,9 @@ async def test_manual_pass_follows_the_request_that_a_schedule_has_made_meanwhil
 
 @pytest.mark.slow
 async def test_delete_is_applied_if_sync_opts_out(site: Installation) -> None:
-    await site.sync(approve_deletes=False)
+    await site.sync(deletes_need_approval=False)
     site.write("ab")
-    assert (await site.sync(approve_deletes=False)).state == "in_sync"
+    assert (await site.sync(deletes_need_approval=False)).state == "in_sync"
     assert len(site.read()) == 2
 
 
@@ -266,7 +266,7 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
 
 @pytest.mark.slow
 async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
-    revert = await site.app.revert(str((await site.sync(approve_deletes=False)).last_run))
+    revert = await site.app.revert(str((await site.sync(deletes_need_approval=False)).last_run))
 
     async def revert_first(*arguments: Any, **options: Any) -> Receipt:
         await site.app.apply(revert.run, expected_checksum=None, policy=Policy(allow_deletes=True))
@@ -275,7 +275,7 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
     site.write("abcd")
     with monkeypatch.context() as patched:
         patched.setattr("ledger.app.sync.passes.commit_plan", revert_first)
-        status = await site.sync(approve_deletes=False)
+        status = await site.sync(deletes_need_approval=False)
     assert (status.state, "refused" in str(status.error)) == ("paused", True)
     assert site.read() == {}
     await unpause_sync(site.context, NAME)

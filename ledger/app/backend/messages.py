@@ -110,7 +110,9 @@ class RunPage(Page[Run]):
     """One page of runs."""
 
     total: int | None = Field(
-        default=None, description="The total number of runs, ignoring filters. Set only if `count` was requested."
+        default=None,
+        description="The total number of runs, ignoring filters. Set only if the deprecated `count` was requested.",
+        json_schema_extra={"deprecated": True},
     )
 
 

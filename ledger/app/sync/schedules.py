@@ -101,7 +101,7 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
             SyncTarget(entry.name),
             cron,
             next_pass,
-            approve_deletes=entry.approve_deletes,
+            approve_deletes=entry.deletes_need_approval,
             prune=entry.prune,
         )
         await record_sync_error(context, entry.name, error)
@@ -109,7 +109,7 @@ async def declare_sync(context: Context, entry: SyncSettings) -> ResolvedSource 
     is_new = entry.name not in await ledger.schedules.list_names(source.sync_target)
     paused = await _find_paused_predecessor(context, source) if is_new else None
     await ledger.schedules.declare(
-        entry.name, source.sync_target, cron, next_pass, approve_deletes=entry.approve_deletes, prune=entry.prune
+        entry.name, source.sync_target, cron, next_pass, approve_deletes=entry.deletes_need_approval, prune=entry.prune
     )
     if paused is not None and paused.pauser is not None:  # Otherwise a rename would let the next pass undo a revert.
         await ledger.schedules.control(entry.name, "pause", paused.pauser, paused.pause_reason or "")
