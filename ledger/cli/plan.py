@@ -364,7 +364,7 @@ def revert(
 ) -> int:
     """Create a plan that undoes a run.
 
-    The plan skips anything that has changed again since the run. Nothing is written to Infrahub until you apply the
+    The plan omits anything that has changed again since the run. Nothing is written to Infrahub until you apply the
     plan.
     """
     view = PlanView(output, verbose=verbose)

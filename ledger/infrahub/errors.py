@@ -91,6 +91,6 @@ class IncompleteExtractionError(ApplyLedgerError):
 
 
 class WriteDeniedError(ApplyLedgerError):
-    """A sync skips a write, because Infrahub has reported that the token lacks the required permission."""
+    """A sync omits a write, because Infrahub has reported that the token lacks the required permission."""
 
     exit_code = ExitCode.STOPPED_MAYBE_WRITTEN

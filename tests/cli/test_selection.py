@@ -107,7 +107,7 @@ def test_sync_is_found_with_its_entry(
 @pytest.mark.parametrize(
     ("query", "message"),
     [
-        (SyncQuery(), "as 'tags' and 'tags-staging'. Select the sync by its name"),
+        (SyncQuery(), "source: 'tags' and 'tags-staging'. Select the sync by its name"),
         (SyncQuery(config_file=Path("config.yml"), branch="trial"), "Select the sync by its name"),
         (SyncQuery("asets"), "Use one of assets, nightly, sites, tags, tags-staging"),
         (SyncQuery("sites", settings={"directory": "."}), "--source-setting has no effect"),
