@@ -45,10 +45,15 @@ _ATTRIBUTES = [
 ]
 _PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
 _TAG = kind("Tag", _ATTRIBUTES, [_PARENT], hfid=["name__value"]) | {"id": "tag"}
-_DEVICE = kind("Device", _ATTRIBUTES, hfid=["name__value"])
+_DEVICE_PORTS = relationship("ports", "LabPort", "ports", kind="Component", cardinality="many", on_delete="cascade")
+_DEVICE = kind("Device", _ATTRIBUTES, [_DEVICE_PORTS], hfid=["name__value"])
 _PORT_DEVICE = relationship("device", "LabDevice", "ports", kind="Parent", optional=False, min_count=1, max_count=1)
 _PORT = kind("Port", [attribute("name", optional=False)], [_PORT_DEVICE], constraints=[["device", "name__value"]])
 _SCHEMA = {"main": "formats", "nodes": [_TAG, _DEVICE, _PORT], "generics": []}
+_DESTINATION = {"name": "infrahub"}
+_PORT_ENTRY = entry(
+    "LabPort", "dcim.interfaces", ["device", "name"], mapped("name"), mapped("device", reference="LabDevice")
+)
 _PARENT_MAPPING = "      - {name: parent, mapping: parent, reference: LabTag}\n"
 _CONFIGURATION = CONFIGURATION.replace("BuiltinTag", "LabTag") + _PARENT_MAPPING + "track_renames: true\n"
 _SHEET = """
@@ -100,6 +105,10 @@ def write_source(cli: CommandLine, names: str, description: str, **parents: str)
     (cli.folder / "config.yml").write_text(_CONFIGURATION)
 
 
+def find_waiting_run(cli: CommandLine) -> str:
+    return next(str(run["run_id"]) for run in cli.read(ExitCode.DONE, "runs") if run["state"] == "waiting")
+
+
 def apply_plans(cli: CommandLine) -> Path:
     """Create tags, record a delete and execute it. Return the directory of a plan with a step, a clear and a delete."""
     write_source(cli, "abcdefg", "Zürich", c="a")
@@ -141,19 +150,16 @@ def decide_on_deletes(cli: CommandLine) -> None:
         write_source(cli, names, "plain")
         cli.sync("--prune", code=code)
 
-    def find_waiting_run() -> str:
-        return next(str(run["run_id"]) for run in cli.read(ExitCode.DONE, "runs") if run["state"] == "waiting")
-
     sync("abcdxy", ExitCode.APPROVAL_MISSING)
-    cli.expect(ExitCode.DONE, "reject", find_waiting_run(), "--only", "e", "--reason", "still in use")
-    cli.expect(ExitCode.DONE, "approve", find_waiting_run(), "--reason", "retired")
+    cli.expect(ExitCode.DONE, "reject", find_waiting_run(cli), "--only", "e", "--reason", "still in use")
+    cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "retired")
     sync("abcdexy", ExitCode.DONE)
 
     sync("abcdxy", ExitCode.APPROVAL_MISSING)
     sync("abcdexy", ExitCode.DONE)
 
     sync("abcdxy", ExitCode.APPROVAL_MISSING)
-    run_id = find_waiting_run()
+    run_id = find_waiting_run(cli)
     cli.expect(ExitCode.DONE, "reject", run_id, "--reason", "still in use")
     cli.expect(ExitCode.DONE, "approve", run_id, "--reason", "rejected by mistake", "--yes")
 
@@ -226,21 +232,18 @@ def share_device(cli: CommandLine) -> None:
         devices = entry("LabDevice", "devices", ["name"], *fields, update_only=True)
         rows: list[dict[str, str | None]] = [{"name": "sw1", **columns}]
         rows.append({"name": "sw2", "description": "old", "owner": "noc"})
-        write_config(cli.folder, {"devices": rows}, [devices], name="assets", destination=destination)
+        write_config(cli.folder, {"devices": rows}, [devices], name="assets", destination=_DESTINATION)
         return sync("assets")
 
-    destination = {"name": "infrahub"}
     netbox = LoggedServer("netbox")
     device_id, _ = netbox.create("dcim.devices", [{"name": name, "description": "old"} for name in ("sw1", "sw2")])
     mapping = [
         entry("LabDevice", "dcim.devices", ["name"], mapped("name"), mapped("description")),
-        entry(
-            "LabPort", "dcim.interfaces", ["device", "name"], mapped("name"), mapped("device", reference="LabDevice")
-        ),
+        _PORT_ENTRY,
     ]
     with serve_rows(netbox):
         source = {"name": "netbox", "settings": {"url": netbox.url, "token": netbox.token}}
-        write_config(cli.folder, {}, mapping, name="netbox", source=source, destination=destination)
+        write_config(cli.folder, {}, mapping, name="netbox", source=source, destination=_DESTINATION)
         sync("netbox")
         netbox.user, netbox.message = "bob", "CHG-77"
         netbox.update("dcim.devices", {"id": device_id, "description": "new"})
@@ -255,6 +258,61 @@ def share_device(cli: CommandLine) -> None:
     sync_sheet(description="disputed")
     cli.expect(ExitCode.DONE, "resolve", "sw1", "--use", "assets", "--reason", "CHG-78", "--yes")
     sync_sheet(description="disputed")
+
+
+def retire_devices(cli: CommandLine) -> None:
+    """Remove three devices from NetBox. One is deleted with its port, a person keeps one, and one is adopted."""
+
+    def sync(code: int) -> None:
+        cli.expect(code, "sync", "--config-file", "campus.yml", "--prune", "--yes")
+
+    def delete_device(name: str) -> None:
+        netbox.delete("dcim.devices", *netbox.read("dcim.devices", name=name))
+
+    netbox = LoggedServer("netbox")
+    names = ("retired", "kept", "adopted", "edge1", "edge2", "edge3")
+    retired_id, *_ = netbox.create("dcim.devices", [{"name": name, "description": "campus"} for name in names])
+    netbox.create("virtualization.virtual-machines", [{"name": "router"}])
+    cli.sandbox.store.create("LabDevice", {"name": "adopted"})
+    mapping = [
+        entry("LabDevice", "dcim.devices", ["name"], mapped("name"), mapped("description")),
+        # This endpoint maps no description, so the manifest has ``row_set_attributes``.
+        entry("LabDevice", "virtualization.virtual-machines", ["name"], mapped("name")),
+        _PORT_ENTRY,
+    ]
+    with serve_rows(netbox):
+        source = {"name": "netbox", "settings": {"url": netbox.url, "token": netbox.token}}
+        write_config(
+            cli.folder, {}, mapping, name="campus", source=source, destination=_DESTINATION, track_renames=True
+        )
+        sync(ExitCode.DONE)
+
+        delete_device("kept")
+        sync(ExitCode.APPROVAL_MISSING)
+        cli.expect(ExitCode.DONE, "reject", find_waiting_run(cli), "--reason", "still in use")
+
+        netbox.user, netbox.message = "bob", "CHG-79"
+        netbox.delete("dcim.interfaces", *netbox.read("dcim.interfaces", device=retired_id))
+        netbox.user, netbox.message = "cleo", "CHG-80"
+        delete_device("retired")
+        delete_device("adopted")
+        sync(ExitCode.APPROVAL_MISSING)
+        cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "retired")
+
+
+def approve_suspected_rename(cli: CommandLine) -> None:
+    """Change the case of a name in a sheet without ids, and approve the rename."""
+
+    def write_sheet(name: str) -> None:
+        devices = entry("LabDevice", "spares", ["name"], mapped("name"))
+        write_config(cli.folder, {"spares": [{"name": name}]}, [devices], name="spares", destination=_DESTINATION)
+
+    sync = ("sync", "--config-file", "spares.yml", "--yes")
+    write_sheet("SPARE1")
+    cli.expect(ExitCode.DONE, *sync)
+    write_sheet("spare1")
+    held = cli.read(ExitCode.APPROVAL_MISSING, *sync)
+    cli.expect(ExitCode.DONE, "approve", held["run"]["run_id"], "--reason", "the same switch")
 
 
 def rename_kind(cli: CommandLine) -> None:
@@ -311,6 +369,8 @@ def record(folder: Path) -> None:
         enrich_tags(cli)
         share_device(cli)
         decide_on_deletes(cli)
+        retire_devices(cli)
+        approve_suspected_rename(cli)
         deliver_proposals(cli)
         lose_events(cli, dsns["admin"])
         rename_kind(cli)

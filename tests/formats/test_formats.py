@@ -8,6 +8,7 @@ import tomllib
 from pathlib import Path
 
 import pytest
+from packaging.version import Version
 
 from ledger.audit.checkpoint import read_checkpoint
 from ledger.audit.export import EVENTS_FILE, open_export, verify_export
@@ -32,8 +33,9 @@ def read_checksums(release: Path) -> dict[str, str]:
     return checksums
 
 
-def parse_version(version: str) -> list[int]:
-    return [int(number) for number in version.split(".")[:3]]
+def parse_version(version: str) -> tuple[int, ...]:
+    """Return the numbers of a version. A release candidate counts as its final release."""
+    return Version(version).release
 
 
 def select_kinds(version: str) -> set[str]:
@@ -65,7 +67,7 @@ def test_recording_has_every_kind_of_event_of_its_release(release: Path) -> None
 def test_released_kinds_have_a_recording() -> None:
     pyproject = Path(__file__).parents[2] / "pyproject.toml"
     version = tomllib.loads(pyproject.read_text(encoding="utf-8"))["project"]["version"]
-    latest_recording = max((release.name for release in RELEASES.iterdir()), key=parse_version)
+    latest_recording = max((release.name for release in RELEASES.iterdir()), key=Version)
     assert select_kinds(version) <= select_kinds(latest_recording), (
         f"Add the new kinds to tests/formats/record.py, and run `python -m tests.formats.record {version}`."
     )
