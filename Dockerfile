@@ -6,7 +6,7 @@ RUN pip download --quiet --require-hashes --requirement /requirements.lock --des
 
 FROM python:3.13-slim
 WORKDIR /src
-COPY pyproject.toml README.md LICENSE ./
+COPY pyproject.toml LICENSE ./
 COPY ledger ledger
 COPY producers producers
 COPY consumers consumers
