@@ -38,6 +38,7 @@ from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
 from producers.sources.context import find_entry_paths
 
+_MAX_NAMED_ENDPOINTS = 10  # A token that may view only the synced types is denied about 100 endpoints of NetBox.
 _MAX_NAMED_ROWS = 5
 
 
@@ -149,7 +150,10 @@ class MappingReport:
         for endpoint, error in self.unreadable.items():
             groups[error.next_action].append(endpoint)
         for group in groups.values():
-            sentences.append(f"Not counted: {', '.join(group)}. {self.unreadable[group[0]]}")
+            names = ", ".join(group[:_MAX_NAMED_ENDPOINTS])
+            if len(group) > _MAX_NAMED_ENDPOINTS:
+                names += f" and {len(group) - _MAX_NAMED_ENDPOINTS:,} more"
+            sentences.append(f"Not counted: {names}. {self.unreadable[group[0]]}")
         return sentences
 
 

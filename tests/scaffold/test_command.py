@@ -100,6 +100,19 @@ def test_unreadable_endpoints_are_reported_by_cause(trial: Trial, monkeypatch: p
     assert re.search(r"Not counted: dcim.platforms. Cannot read \S+ HTTP 404", output)
 
 
+def test_long_list_of_unreadable_endpoints_is_shortened(trial: Trial, monkeypatch: pytest.MonkeyPatch) -> None:
+    respond = RestServer.respond
+
+    def forbid_parts(server: RestServer, request: httpx.Request) -> httpx.Response:
+        return httpx.Response(403, json={}) if "parts" in request.url.path else respond(server, request)
+
+    monkeypatch.setattr(RestServer, "respond", forbid_parts)
+    trial.serve_source({"dcim.sites": [AMS]} | {f"dcim.parts{number:02}": [] for number in range(1, 14)})
+    trial.serve_kinds(kind("Site"))
+
+    assert "dcim.parts10 and 3 more. Cannot read" in " ".join(trial.run("init").split())
+
+
 def test_invalid_rows_are_reported_and_the_next_command_skips_them(trial: Trial) -> None:
     sites = [AMS | {"status": choice("active")}, row("dcim.sites", 2, "FRA", status=choice("retired"))]
     trial.serve_source({"dcim.sites": sites})

@@ -299,7 +299,7 @@ class _Resolver:
             diagnosis = _Diagnosis("waits", ", which may be waiting for the schema extension", sync.loading_advice)
         elif not candidates and not self._unreadable_kinds.isdisjoint(link.peer_kinds):
             detail = ", which does not exist, or is in a row that cannot be read"
-            diagnosis = _Diagnosis("may be unreadable", detail, "correct that row first")
+            diagnosis = _Diagnosis("may be unreadable", detail, "correct the unreadable row first")
         else:
             diagnosis = _diagnose(self._context, self._index, link, candidates)
         text = link.reference.text.replace("__", " / ") if len(link.field.paths) > 1 else link.reference.text
