@@ -6,16 +6,13 @@ import importlib
 import pkgutil
 import re
 
-from ledger.app.init.advice import AdvisedError
 from ledger.core.errors import ApplyLedgerError
-from ledger.database.errors import SettlePeriodError
-from producers.scaffold.pipeline import NoFitError
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/errors.md"
 PACKAGES = ("ledger", "producers", "consumers")
 
-_INTERNAL_ERRORS = (AdvisedError, NoFitError, SettlePeriodError)
+_INTERNAL_ERRORS = ("AdvisedError", "NoFitError", "SettlePeriodError")
 """The classes whose codes are never recorded or returned.
 
 Only ``init`` raises the first two, and it prints them without a code. The writer handles the third by waiting.
@@ -105,7 +102,7 @@ def collect_errors() -> list[type[ApplyLedgerError]]:
     classes = [ApplyLedgerError]
     for base in classes:
         classes.extend(cls for cls in base.__subclasses__() if cls.__module__.partition(".")[0] in PACKAGES)
-    public = {cls for cls in classes if not cls.code.startswith("_") and cls not in _INTERNAL_ERRORS}
+    public = {cls for cls in classes if not cls.code.startswith("_") and cls.__name__ not in _INTERNAL_ERRORS}
     return sorted(public, key=lambda cls: (cls.code, cls.__module__, cls.__name__))
 
 
