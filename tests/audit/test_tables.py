@@ -138,7 +138,7 @@ EDITS = {
         ),
         "delete from ledger.run where run_id = 'tags-11'": "ledger.run with binding_id 2, run_id tags-11 is missing",
         "insert into ledger.node values (1, 'new', 'K', 'n', '{}', '')": "node_id new cannot be derived from the log",
-        "insert into ledger.node values (99, 'new', 'K', 'n', '{}', '')": "binding_id 99, node_id new does not follow",
+        "insert into ledger.node values (99, 'new', 'K', 'n', '{}', '')": "binding_id 99, node_id new cannot be derived",
         "update ledger.projection_cursor set hash = sha256(hash)": "binding_id 1 differs from the log in hash",
     },
     "lookup columns": {
@@ -161,7 +161,7 @@ EDITS = {
     "cursor ahead": {"update ledger.projection_cursor set position = 1e15": "differs from the log in position"},
     "cursor behind": {
         """update ledger.projection_cursor c set position = 1, hash = e.hash
-           from ledger.event e where (e.binding_id, e.position) = (c.binding_id, 1)""": "tags-1 does not follow"
+           from ledger.event e where (e.binding_id, e.position) = (c.binding_id, 1)""": "tags-1 cannot be derived"
     },
 }
 """Groups of statements, each with a part of the message that it must cause."""
