@@ -4,8 +4,8 @@ A lease is the exclusive, expiring right to write to a destination. The database
 refuses events from a writer that has been replaced. However, the database cannot stop a request to Infrahub.
 
 The writer therefore keeps a local deadline. Just before acquiring or renewing the lease, the writer reads its own
-clock. The deadline is that time plus the lease's duration. The writer never starts a request that could still be
-running at that deadline.
+clock. The deadline is that time plus the lease's duration. The writer never starts a request whose timeout would expire
+after that deadline.
 
 One risk remains. If a process is suspended just after checking the deadline, it still sends the request when it wakes.
 """

@@ -1,8 +1,8 @@
 """Record which Infrahub server the writer is connected to (ADR 0047).
 
 The ledger keeps one event log for each address and branch, and allows one writer per log. If a known server got a
-second log under a new address, two writers could change the same branch at once. This module prevents that by
-recognising the server.
+second log under a new address, two writers could change the same branch at once. This module recognises the server by
+its deployment id, and refuses to start a second log.
 """
 
 from __future__ import annotations

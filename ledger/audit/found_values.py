@@ -7,8 +7,9 @@ ledger tracks the field's *baseline*, which is the value that it expects in Infr
      6  run.applied         The baseline is A.
     11  run.applied         The baseline is B, although the second run has written nothing.
 
-A run changes the baseline only if the run wrote the new value, or found that value in Infrahub. The second run wrote
-nothing, so it must have found B. The ledger does not know who entered B.
+A new baseline normally means that the run wrote the value, or found the value in Infrahub. The second run wrote
+nothing, so it must have found B. The ledger does not know who entered B. One exception is a manual edit that a person
+has chosen to keep. The source's value then becomes the baseline without being in Infrahub, so it is not listed.
 
 These *found values* are not stored separately. They are computed on demand from the history of the ownership records.
 Only attributes are covered, not relationships.

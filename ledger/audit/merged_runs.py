@@ -1,7 +1,8 @@
-"""Find the runs that bypassed the default branch's rules by being merged from another branch (ADR 0051).
+"""Find the merged runs that were accepted under weaker rules than the default branch's rules (ADR 0051).
 
 Suppose that every change to ``main`` requires approval, but ``staging`` is configured without that rule. A run writes
-to ``staging``, and somebody merges the branch. The run's changes are now on ``main``, although nobody approved them.
+to ``staging``, and somebody merges the branch. The run's changes are now on ``main``, although they were never checked
+against the rules of ``main``.
 """
 
 from __future__ import annotations

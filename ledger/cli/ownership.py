@@ -1,6 +1,6 @@
 """The commands that show and change which source owns each value in Infrahub.
 
-- ``ownership`` makes a source give up everything that it owns, or transfers the ownership to another source.
+- ``ownership`` releases a source's ownership, or transfers the ownership to another source.
 - ``conflicts`` lists the fields on which sources disagree, and ``resolve`` chooses the value to use.
 - ``drift`` lists the manual edits in Infrahub.
 """

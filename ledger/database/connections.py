@@ -1,6 +1,6 @@
 """Open connections to PostgreSQL, and run SQL queries by name.
 
-The queries are defined in ``sql/queries``. Each file there is named after the Python module that uses its queries.
+The queries are defined in ``sql/queries``. Most files there are named after the Python module that uses their queries.
 Every query is either a read or an idempotent write, so a query can safely be retried after a lost connection.
 """
 

@@ -5,5 +5,5 @@
   error messages. During a run, it also checks that this process still has the lease (the exclusive right to write).
 - ``responses`` classifies each response, for example as a confirmed write.
 
-infrahub-sdk is used only to send mutations and to download the schema.
+This package uses infrahub-sdk only to send mutations and to download the schema.
 """

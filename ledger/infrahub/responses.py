@@ -3,8 +3,8 @@
 Each response is assigned a ``ResponseCause``:
 
 - Only ``CONFIRMED`` proves that the operation was applied.
-- Only ``STALE_ID`` and ``ID_OF_OTHER_KIND`` prove that nothing was written. Both mean that Infrahub did not find the
-  object to update, in which case Infrahub creates nothing.
+- Only ``STALE_ID`` and ``ID_OF_OTHER_KIND`` prove that nothing was written. Both require a not-found error for the node
+  id of the object to update. In that case, Infrahub creates nothing.
 - All other causes leave the outcome unknown, and differ only in the advice for the user. Infrahub can commit a write
   and still return an error, such as "defunct connection" with HTTP 200, a plain-text HTTP 500 or a list of GraphQL
   errors.

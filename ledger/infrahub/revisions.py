@@ -14,7 +14,7 @@ Some changes do not produce a new update time, and need special handling:
 - On the default branch, creating a device does not change the update time of the device's site. Code that reads a
   relationship must therefore also track the revisions of the linked kinds.
 - A branch-agnostic attribute has one value for all branches, and an edit from another branch cannot be detected. A kind
-  with such an attribute has no revision.
+  with such an attribute has no revision, unless the whole kind is branch-agnostic.
 """
 
 from __future__ import annotations

@@ -1,8 +1,9 @@
 """Classify unsuccessful writes by cause, so that a dashboard can group them.
 
-An error response from Infrahub never proves that nothing was written (G5). Every write that Infrahub refuses is
-therefore recorded with the same error, ``OutcomeUnknownError``. To tell these writes apart, this module uses the HTTP
-status and the error code of the response. For example, the following event has the cause ``permission_denied``::
+An error response from Infrahub does not prove that nothing was written, unless it says that the object to update was
+not found (G5, G6). Every other write that Infrahub refuses is therefore recorded with the same error,
+``OutcomeUnknownError``. To tell these writes apart, this module uses the HTTP status and the error code of the
+response. For example, the following event has the cause ``permission_denied``::
 
     {"error": "OutcomeUnknownError", "http_status": 200, "server_code": "PERMISSION_DENIED"}
 

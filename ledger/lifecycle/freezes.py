@@ -1,4 +1,4 @@
-"""Model a change freeze, during which apply-ledger writes nothing to an Infrahub branch (ADR 0087).
+"""Model a change freeze, during which apply-ledger starts no new writes to an Infrahub branch (ADR 0087).
 
 The model is built from the ledger's events. It says who set the freeze, when and why.
 """

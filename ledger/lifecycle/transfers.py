@@ -4,9 +4,9 @@ Suppose that an approver rejects a change from the source ``cmdb``. Later, ``cmd
 then ``netbox`` is transferred to ``netbox-prod``. The rejection now applies to all three source names, because a sync
 may still run under an old name.
 
-The last source in the chain, ``netbox-prod``, is called the *successor*. The rejection ends when the successor's data
-no longer contains the rejected change. A sync under an older name cannot end the rejection in this way. If a new source
-later reuses the name ``cmdb``, its changes are not affected by the earlier transfers.
+The last source in the chain, ``netbox-prod``, is called the *successor*. Only a sync of the successor can end the
+rejection by withdrawing the rejected change. A missing row or column does not withdraw a rejected value or create. If a
+new source later reuses the name ``cmdb``, its changes are not affected by the earlier transfers.
 
 A transfer moves the following records to the receiving source:
 
@@ -20,8 +20,8 @@ settings does not move either. The first sync therefore cannot rule out that obj
 settings changed, so its deletes wait for approval. The operator must update the source's name in precedence rules,
 scopes and API tokens. The history still shows each write under its original source name.
 
-A transfer is refused while a plan is waiting for approval or has an open Proposed Change. Such a plan assigns ownership
-to the old source name, and a committed plan cannot be modified (G1).
+A transfer is refused while a plan of the old source is waiting for approval or has an open Proposed Change. Such a plan
+assigns ownership to the old source name, and a committed plan cannot be modified (G1).
 """
 
 from __future__ import annotations

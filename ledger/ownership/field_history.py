@@ -2,9 +2,9 @@
 
 The ledger records the values that each source supplies (the source's *claims*) by field name. Infrahub also gives each
 field an id, which a rename does not change. Before a run starts, the writer checks the schema of each kind that the run
-uses. If a kind's fields have changed, the writer appends a ``schema.recorded`` event. When that event is processed, the
-fields are renamed in all stored claims. Until then, old names are translated to the current names whenever claims are
-loaded.
+uses or that is already recorded. If a kind is new or its fields have changed, the writer appends a ``schema.recorded``
+event. When that event is processed, the fields are renamed in all stored claims. Until then, old names are translated
+to the current names whenever claims are loaded.
 
 Claims are renamed only when the schema changes on the default branch. On other branches, new fields are recorded, but
 renames are not applied to the claims. Claims therefore use the same field names on all branches, so a branch can
@@ -13,8 +13,9 @@ inherit claims and merge them back.
 A renamed kind is tracked in the same way, by the kind's id.
 
 Kinds and fields are also named in the settings for scopes, precedence and approval rules. Those names are not updated
-automatically, because the rules in force would then differ from the operator's settings file. An outdated name in those
-settings causes the plan to be refused.
+automatically, because the rules in force would then differ from the operator's settings file. An outdated name in
+``precedence``, or in the ``kinds`` of an approval rule, raises ``ConfigurationError``. An outdated name in a scope
+allows nothing.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Detect a row that gives an object the same values that the row gave an earlier object (ADR 0027).
+"""Detect a row whose values were previously supplied for a different object (ADR 0027).
 
 This applies to ``update_only`` rows, which add values to existing objects but never create objects.
 

@@ -1,9 +1,8 @@
 """Validate the ``precedence`` setting, which ranks the sources, and expand it to every kind and field that it covers.
 
 An entry in the setting may name an Infrahub generic (a base type of several kinds), or either side of a relationship.
-However, ownership is recorded only for concrete kinds. Ownership of a one-to-many relationship is also recorded on just
-one side: in the field that holds a single link. An entry for ``LocationSite.devices`` is therefore translated to
-``DcimDevice.site``.
+However, ownership is recorded only for concrete kinds. Ownership of a one-to-many relationship is recorded only in the
+field that holds a single link. An entry for ``LocationSite.devices`` is therefore translated to ``DcimDevice.site``.
 
 Both sides of a one-to-one link must have the same owner. If different entries cover the two sides, the more specific
 entry applies to both.

@@ -7,8 +7,9 @@ Suppose that a run renames the switch ``sw1`` to ``core1``, and then edits one o
 port ``core1 / eth0``. The writer read the name before the rename, and recorded ``sw1 / eth0``. Both names are correct,
 so the history does not flag the write to the port.
 
-This exception covers only the writes that follow a successful rename. A real mismatch is still reported: if the plan
-had the wrong old name for the switch, the history flags the rename itself.
+This exception covers only the writes that follow a successful rename. It ends if the run is resumed, because the writer
+then reads the names again. A real mismatch is still reported: if the plan had the wrong old name for the switch, the
+history flags the rename itself.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Start, end or look up a change freeze, during which apply-ledger writes nothing to an Infrahub branch."""
+"""Start, end or look up a change freeze, during which apply-ledger starts no new writes to an Infrahub branch."""
 
 from __future__ import annotations
 

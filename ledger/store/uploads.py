@@ -1,6 +1,6 @@
 """Store uploaded plan files in the database until the writer no longer needs them.
 
-Each upload is stored together with the plan's commit event, which identifies the uploader.
+Each upload is stored together with the plan's commit (the request to apply the plan), which identifies the uploader.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ The ledger remembers the objects, values and links that each source has supplied
 *claims*. Suppose that NetBox owns the MTU of ``sw1 / eth0``, with the value 1500. A plan from a different source is
 refused in these cases:
 
-- The plan sets the MTU to 9000. This is allowed only if the plan's source has precedence over NetBox, or if the plan's
-  review showed the change as a forced overwrite.
+- The plan sets the MTU to 9000. The write is allowed if the plan's source has precedence over NetBox, or if the plan's
+  review showed the change as a forced overwrite. A new value may also replace a value that no source supplies any more.
 - The plan removes a link or an object that NetBox claims.
 - The plan clears a value that only NetBox has supplied.
 

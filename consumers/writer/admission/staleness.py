@@ -11,8 +11,9 @@ on, and the plan's checksum protects that record (G1). If a plan has no revision
 compared instead.
 
 A plan that waits for approval is an exception, because its source keeps applying other changes in the meantime. Those
-changes do not make the waiting plan stale. Instead, later syncs withdraw any waiting change that the source no longer
-asks for. After the approval, the writer also checks that the affected values have not changed in Infrahub.
+changes do not make the waiting plan stale, provided that the plan records Infrahub's old values. Instead, later syncs
+withdraw any waiting change that the source no longer asks for. After the approval, the writer also checks that the
+affected values have not changed in Infrahub. A transfer of ownership still makes the plan stale.
 """
 
 from __future__ import annotations

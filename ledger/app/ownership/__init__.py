@@ -2,7 +2,7 @@
 
 * ``conflicts`` lists the fields on which sources disagree.
 * ``resolve`` records the value that a person has chosen in a conflict.
-* ``transfer`` moves ownership from one source to another, or makes a source give up its ownership.
+* ``transfer`` moves ownership from one source to another, or releases a source's ownership.
 
 The ownership rules themselves are in :mod:`ledger.ownership`.
 """

@@ -1,4 +1,4 @@
-"""Transfer everything that a source owns to another source, or make the source give up its ownership."""
+"""Transfer everything that a source owns to another source, or release the source's ownership."""
 
 from __future__ import annotations
 

@@ -31,8 +31,9 @@ Selection ignores errors in configuration files, so that one invalid file cannot
 cannot be determined, step 2 keeps the entry. The error is reported later, when the invalid file is used to create a
 plan.
 
-An entry's defaults also apply when the sync is run by hand. Without this rule, a manual sync would write directly to
-the default branch, even if its entry specified another branch or a Proposed Change.
+An entry's branch and delivery also apply when the sync is run by hand. Without this rule, a manual sync would write
+directly to the default branch, even if its entry specified another branch or a Proposed Change. The entry's ``prune``
+setting applies to a manual sync only if deletes require approval and the sync reads its usual data.
 """
 
 from __future__ import annotations

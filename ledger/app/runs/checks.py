@@ -1,7 +1,8 @@
 """Before planning, find out what happened to earlier writes whose outcome is unknown.
 
-If the response to a write was lost, the ledger does not know whether the write succeeded. This module reads Infrahub to
-find out, so that the new plan is based on accurate records.
+If the response to a write was lost, the ledger does not know whether the write succeeded. This module has a writer
+check the object in Infrahub, so that the new plan is based on accurate records. If the check is not possible now, it is
+left for the next writer.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ Commands are queued in the *inbox*, a table in the database. A commit can also b
 worker copies the commit to the inbox. All other commands go directly to the database. Submitting the same command twice
 is safe (G7).
 
-Running ``apply`` again resumes a failed run, so that a CI pipeline's retry button works. In contrast, receiving a
-duplicate commit does not resume the run, because messages can be delivered twice by accident.
+Running ``apply`` again normally resumes a failed or interrupted run, so that a CI pipeline's retry button works. In
+contrast, receiving a duplicate commit does not resume the run, because messages can be delivered twice by accident.
 """
 
 from __future__ import annotations

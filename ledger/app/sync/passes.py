@@ -6,7 +6,8 @@ takes these steps:
 1. Create two plans. The *safe* plan needs no approval, and creates the site. The *held* plan must wait for approval,
    and deletes the device.
 2. Apply the safe plan.
-3. Resume any approved run that was waiting for an earlier Proposed Change to be merged or closed.
+3. Resume the next approved run that was waiting for an earlier Proposed Change, if that Proposed Change has been merged
+   or closed.
 4. Return to step 1 if a new plan can make more progress, for example by skipping a write that Infrahub refused. Each
    iteration is called a *round*.
 5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, return to

@@ -4,7 +4,8 @@ A scheduled sync can create a plan every minute, and each plan's directory conta
 disk usage, only these directories are kept for each source:
 
 * The directory of a plan is kept while the plan can still be applied.
-* The directories of the last few finished runs are kept for up to ``retention_days``.
+* The directories of the last few finished runs are kept for up to ``retention_days``. If that setting is infinite, the
+  directories of all finished runs are kept.
 * A sync that fails or finds no changes can leave an unused directory. Only the newest such directory is kept.
 
 The ledger keeps its own copy of every committed plan.
