@@ -11,7 +11,8 @@ with the rule ``hostname``::
     index.find(["sw2"])  # [second]
     index.find(["sw2.lab.example"])  # [], because the domains differ
 
-Each rule normalises both names and then compares them exactly. There is no fuzzy matching.
+Each rule normalises both names and then compares them exactly. The rule ``hostname`` compares the domains only if both
+names have a domain. There is no fuzzy matching.
 """
 
 from __future__ import annotations

@@ -6,8 +6,8 @@ A device can refer to its ``site`` in three ways:
 - ``ams`` is the site's human-friendly id in Infrahub.
 - A UUID is the site's node id in Infrahub.
 
-If the site exists, each form resolves to the site's node id. If the document creates the site, the reference resolves
-to a temporary id that the compiler has assigned.
+If the site exists, each form resolves to the site's node id. If the document creates the site, the first two forms
+resolve to a temporary id that the compiler has assigned.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Make the plan that reverts a run: read the run's changes, compare them with Infrahub, and save the inverse changes.
 
 The docstring of :mod:`producers.revert` explains the steps with an example. The inverse changes are turned into
-operations by the same planner that handles hand-written YAML documents.
+operations by the same planner that handles hand-written documents.
 """
 
 from __future__ import annotations

@@ -4,8 +4,10 @@ An attribute is mapped to the first column that has a matching name and suitable
 decides whether the values are suitable. For example, the attribute ``serial_number`` is mapped to NetBox's column
 ``serial``.
 
-The source may lack values for a mandatory attribute. The attribute is then filled with the object's name, or with a
-placeholder such as "unknown". If neither is suitable, the rows without a value are filtered out.
+The source may lack values for a mandatory attribute. A key or a slug is then filled with the object's name. An
+attribute that is not a key can get a placeholder such as "unknown". If neither is suitable, the rows without a value
+are filtered out. Files have an exception: if a column has some values and is not a key, its blank cells are treated as
+unknown.
 """
 
 from __future__ import annotations

@@ -10,8 +10,8 @@ A mapping can read a value and still lose it, as these expressions do:
     {{ site.slug ~ '/' ~ name }}        The site becomes part of the name, but the object is not linked to the site.
 
 A link therefore counts as delivered only if a field in the plan refers to the linked object or holds that object's
-name. Any other value counts as delivered if some field in the plan would be different without that value. Placeholders
-and defaults do not count as delivered.
+name. Any other value counts as delivered if a field in the plan has data that would be different without that value.
+Placeholders and defaults do not count as delivered.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Choose which columns of a source file to map (ADR 0039).
 
 A column is mapped only if it clearly matches a field in the schema. The other columns are listed in a comment in the
-generated configuration. The same rules apply whether the file creates objects or only updates them.
+generated configuration. This module handles both the files that create objects and the files that only update objects.
 
 Suppose that a monitoring tool exports devices that NetBox has already synced to Infrahub:
 

@@ -5,7 +5,7 @@ floor -1 or the status "unknown". To keep such a value, ``init`` lists it in the
 mapping.
 
 ``init --update`` never adds ``na_values``, because the setting would also affect the fields that are already mapped. If
-the configuration has no ``na_values``, each new field gets a transform instead, such as ``{{ Notes | trim_text |
+the configuration has no ``na_values``, a new field gets a transform instead, such as ``{{ Notes | trim_text |
 omit_unknown }}``.
 """
 

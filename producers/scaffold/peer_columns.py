@@ -8,8 +8,9 @@ in the column ``VLAN`` match the column ``VLAN ID``, which has a unique value in
 becomes the ``id_column`` of the VLANs, and the link from prefixes to VLANs gets ``reference_by: id``. The VLANs are
 still identified by name in Infrahub.
 
-If two VLANs had the number 10, the link would be ambiguous. It would be left out of the mapping, and a comment would
-give the reason.
+If two VLANs had the number 10, the link would be ambiguous. An optional link would then be left out of the mapping, and
+a comment would give the reason. A link that is mandatory, or that the user has asked for, stays in the mapping so that
+the report shows its problems.
 """
 
 from __future__ import annotations

@@ -4,9 +4,10 @@
                 10,Users
 
 Suppose that the schema identifies a VLAN by its group and its number, but the file has no groups. Normally, ``init``
-does not use a placeholder as part of a key, because that would change the object's identity. For example, a port on a
-placeholder device would not be the real port. However, a VLAN group only makes VLAN numbers unique, and many networks
-have no groups. The VLANs are therefore put in the group ``unassigned-vlangroup``, on two conditions:
+does not use a placeholder in the keys of a file's objects, because that would change the object's identity. For
+example, a port on a placeholder device would not be the real port. However, a VLAN group only makes VLAN numbers
+unique, and many networks have no groups. The VLANs are therefore put in the group ``unassigned-vlangroup``, on two
+conditions:
 
 * There are no VLANs in Infrahub or in another file. Otherwise, VLAN 10 might duplicate a VLAN in a real group, or be
   merged with a VLAN from the other file.

@@ -6,8 +6,8 @@ come from the cache file.
 
 Some changes affect other rows without a log entry (see ``side_effects``). An endpoint that may contain such rows is
 read in full. An endpoint is also read in full if the resulting number of rows differs from the server's count. To save
-requests, NetBox is asked for a count only if the endpoint has a filter or may be affected by a logged change. If
-NetBox's permissions have changed since the previous read, every endpoint is counted.
+requests, NetBox is asked for a count only if the endpoint has a filter, is not covered by the change log, or may be
+affected by a logged change. If NetBox's permissions have changed since the previous read, every endpoint is counted.
 
 The cache file stores the rows together with a *cursor*, which marks a position in the change log. Every read returns
 all rows, not just the changed rows, so no change is lost if a plan fails or is never applied. The cursor is read before

@@ -4,7 +4,9 @@ Simple paging by offset can skip rows. Suppose that a device on page 1 is delete
 first device of page 2 then moves to page 1, and is never returned.
 
 The functions here either yield every row that exists throughout the read, or raise ``IncompleteExtractionError``. Rows
-that are created or deleted during the read may or may not be included.
+that are created or deleted during the read may or may not be included. There is one exception to this guarantee: if the
+responses do not show whether the read is complete, :func:`read_in_sequence` calls ``on_doubt`` instead of raising an
+error.
 
 There are three strategies. A source uses the first strategy that its API supports:
 

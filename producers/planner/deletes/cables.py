@@ -7,7 +7,7 @@ Suppose that a sync or a document deletes the cable between sw1 and sw2. The pla
 ports to the cable, no matter who created those references. There are three exceptions:
 
 * Another source supplies the link between the port and the cable. The link blocks the delete, because deleting the
-  cable would overwrite that source's value.
+  cable would overwrite that source's value. Links from ``update_only`` rows do not count.
 * The plan itself sets the port's cable field. If the field still names this cable, the delete is blocked. Otherwise,
   the port is updated first to remove the link, and the cable is deleted afterwards.
 * Switch sw1 is to be deleted too. The cable is then deleted only if the delete of sw1 goes ahead.

@@ -5,7 +5,8 @@ The classification uses only the relationships in the schema, and never the name
 * A *component*, such as a port, has a mandatory link to another object, such as a device. In addition, the schema must
   declare one of three things: the device is the port's parent, the device is part of the port's key, or deleting the
   device also deletes the port.
-* An object such as that device is said to *have components*.
+* An object such as that device *has components* if one of its relationships is of the kind ``Component``, or cascades
+  deletes.
 * A *standalone* object, such as an IP address or a cable, is not a component and has no components. A link from a
   standalone object to a port or a device is called an *assignment*.
 * A *cable* is a standalone object whose only purpose is to connect ports. A cable has a list of ports, and each port

@@ -6,15 +6,16 @@ of sw2:
 
 * With ``--prune``, both sw1 and sw2 are candidates for deletion.
 * Without ``--prune``, only sw2 is a candidate, because the new device *replaces* it. That delete waits for approval. A
-  write also replaces an old object if it needs that object's key or one of its links, as when a new cable needs the
-  port of an old cable.
+  write also replaces a dropped object if the write needs that object's key or one of its links, as when a new cable
+  needs the port of an old cable.
 
 Suppose that the source removes the row of sw4, and renames sw3 to sw4. The old sw4 is then *displaced*. It becomes a
 candidate even if it cannot be deleted. The plan then reports a blocked delete, which tells the user why the rename is
 skipped.
 
-The removed row may also have been in another source. That source cannot delete sw4 while this source still supplies the
-device's ports. This source therefore treats sw4 as dropped and plans the delete, which a person must approve.
+Now suppose that the old sw4 came from another source, which has removed its row. That source cannot delete sw4 while
+this source still supplies the device's ports. This source therefore treats sw4 as dropped and plans the delete, which a
+person must approve.
 
 An object is *adopted* if it existed in Infrahub before any source synced it. Without ``--prune-adopted``, an adopted
 object is deleted only if a write replaces it and a person approves. Otherwise the object stays, and blocks any delete

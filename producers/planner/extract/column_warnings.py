@@ -2,10 +2,10 @@
 
 There are four warnings:
 
-* No row has the column.
+* None of the rows that pass the filters has the column.
 * The column appears to contain a secret.
 * A transform replaces values in the column with null.
-* The regular expression in the schema matches only part of a value. Infrahub would refuse to merge a branch that
+* The regular expression in the schema matches only the start of a value. Infrahub would refuse to merge a branch that
   contains such a value.
 """
 

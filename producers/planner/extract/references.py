@@ -3,7 +3,8 @@
 ``{"id": 7}`` is always a row id. Unless the field sets ``reference_by``, plain values are interpreted as follows:
 
 * Text is a name.
-* A whole number is a row id. However, if the linked objects have a number in their key, as VLANs do, it is a name.
+* A whole number is a row id. However, if the linked objects have a number in their key, as VLANs may, the number is a
+  name. If only some of the linked kinds have such a key, the number is ambiguous and the row gets an error.
 
 The interpretation never depends on which ids or names happen to exist in the source.
 

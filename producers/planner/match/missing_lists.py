@@ -7,8 +7,8 @@ mapping reads the ``ports`` of each device and the ``addresses`` of each port, a
     {"name": "sw2", "ports": []}
 
 The ports of sw2 count as removed from the source. The ports of sw1 and their addresses are *protected*: they are not
-deleted, and the source keeps ownership of them. The ledger marks their values as missing from the source, but does not
-record that their rows have disappeared.
+deleted, and the source keeps ownership of them. The ledger marks their values as unknown (see ``ownership.unstated``),
+but does not record that their rows have disappeared.
 
 The ports of sw1 are found through their link to the device. If the mapping has no such link, any port could belong to
 sw1. All ports without a source row are then protected.
@@ -16,7 +16,7 @@ sw1. All ports without a source row are then protected.
 The same protection applies if a CSV row has its cells shifted into the wrong columns. Such a row could describe any
 object, because even its identifier is unreliable. Every object that was synced from the file and now has no row is
 therefore protected. The shifted row is reported as a problem. In this case, the ledger does not mark the values of the
-protected objects as missing from the source.
+protected objects as unknown.
 """
 
 from __future__ import annotations

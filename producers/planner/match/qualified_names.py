@@ -16,8 +16,8 @@ Each row gets a name that no other object has. The first rule that applies decid
 If no name is free, the row keeps its plain name, and ``duplicate_resolution`` reports the duplicate.
 
 In a spreadsheet of devices, a column can name each device's rack. Every row then produces a record for the device and a
-*derived* record for the rack. All derived records for one rack get the same name, and the devices then refer to the
-rack by that name.
+*derived* record for the rack. The rack's record counts as derived even if a filter excludes the device. All derived
+records for one rack get the same name, and the devices then refer to the rack by that name.
 
 A derived record never takes the name of an Infrahub object that has a different parent. Otherwise a new rack R1 would
 match the rack R1 of another site, and the plan would move that rack with all of its contents.

@@ -15,9 +15,10 @@ The row's previous values come from the *claim*, which is the ledger's record of
 sw1-old. ``enrichment`` uses these values to decide which rows are outdated. Once the writes are planned,
 :func:`hold_copies` finds the writes that would copy an unchanged value to the new object.
 
-This check can miss a copied value, for example if sw1-old has been deleted. A second check therefore runs when a row
-fills a field of the new switch for the first time. The value is compared with the last value that the source supplied
-for an earlier object called sw1, even if that value was never written to Infrahub.
+This check can miss a copied value, because the claim may be gone: sw1-old has been deleted, another row now matches
+sw1-old, or the row moved while its serial number was blank. A second check therefore runs when a row fills a field of
+the new switch for the first time. The value is compared with the last value that the source supplied for an earlier
+object called sw1, even if that value was never written to Infrahub.
 """
 
 from __future__ import annotations

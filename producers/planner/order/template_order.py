@@ -5,8 +5,8 @@ template, and also creates sw1 from that template. If sw1 were created first, it
 
 :func:`order_after_templates` takes a finished plan, and moves such creates after the changes to their templates. This
 is impossible if the template change itself depends on sw1, for example because the template links to sw1. The create is
-then *circular*, and its row gets an error. A sync skips only that row. If the row comes from a hand-written YAML
-document, the whole document is refused. Reverts are not affected, because they never create an object from a template.
+then *circular*, and its row gets an error. A sync skips only that row. If the row comes from a hand-written document,
+the whole document is refused. Reverts are not affected, because they never create an object from a template.
 
 The code identifies each change by its *target*. The target is the Infrahub id of an existing object, or the id of the
 operation that creates a new object. In a *template dependency*, the ``dependent`` is the create, and the

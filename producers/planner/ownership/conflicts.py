@@ -9,8 +9,8 @@ a *single end*, and only single ends have owners. A link is skipped if it loses 
 site's row that lists device sw1 conflicts with another source that puts sw1 in a different site. A many-to-many link,
 such as a tag, has no single end and never conflicts.
 
-A null or blank value never causes a conflict. However, a blank cannot clear a value that another source supplies. If no
-source supplies the value any longer, it is still protected if it came only from other sources.
+A null or blank value never causes a conflict. However, a blank cannot clear a value that another source supplies. Nor
+can a blank clear a value that only other sources have supplied in the past.
 """
 
 from __future__ import annotations

@@ -11,16 +11,16 @@ Suppose that a person has changed the serial of device sw1 in Infrahub. The ``ed
 ``keep``       The edit is kept                      The write waits for approval
 =============  ====================================  =====================================
 
-The default policy is ``overwrite``, with one exception. Suppose that sw1 was synced without a serial, and that a person
-entered a serial later. The source never supplied a serial, so its blank cell is not a request to remove one. The
-default for that attribute is therefore ``keep`` until the source has a value. The ledger does not record blank cells,
-so the kept serial continues to count as a manual edit.
+If ``on_drift`` is not set, the policy is ``overwrite``, with one exception. Suppose that sw1 was synced without a
+serial, and that a person entered a serial later. The source never supplied a serial, so its blank cell is not a request
+to remove one. The default for that attribute is therefore ``keep`` until the source has a value. The ledger does not
+record blank cells, so the kept serial continues to count as a manual edit.
 
 If another source owns the field, the policies of both sources apply, and the more cautious result wins. Null values and
 lists have no owner. For such a field, the planner applies the policy of every source that maps the field. If a source
 has released ownership of the value, its policy applies too.
 
-A hand-written YAML document sets each value deliberately. If the policy is to keep an edit, the document's value is
+A hand-written document sets each value deliberately. If the policy is to keep an edit, the document's value is
 therefore submitted for approval instead of being skipped.
 
 A ``create_only`` field of an existing object is never overwritten. An edit that a person has chosen to keep is not

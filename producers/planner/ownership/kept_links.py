@@ -9,7 +9,8 @@ peer that should stay. A peer that is missing from the row stays in four cases:
 3. The row's list contains a name that cannot be resolved. That name may be a misspelling of this peer.
 4. The mapping entry is ``update_only``, and this source did not supply the link.
 
-If another source supplies a many-to-many link that has disappeared from Infrahub, the write also restores that link.
+If another source lists a link that has disappeared from Infrahub, the write also restores that link. The exception is a
+peer that can be in only one such list, because that peer may have moved to another object.
 
 A field that has only one peer needs no such handling. Its link stays if the ``conflicts`` module has left the field out
 of the write. The code calls such a field *withheld*.

@@ -18,9 +18,8 @@ that period ends. In the meantime, the plan has no change for the object, so thi
 Values are also lost if many distinct values *collapse* into one. For example, a spreadsheet may round all serials to
 2.10235E+11. In contrast, upgrading eight devices from two software versions to one version is not a loss.
 
-In a hand-written YAML document, a ``reconcile`` operation deletes the objects that it does not list. These objects
-count as lost. Objects that the document deletes explicitly do not count, because those deletes are intentional (ADR
-0030).
+In a hand-written document, a ``reconcile`` operation deletes the unlisted objects in its scope. These objects count as
+lost. Objects that the document deletes explicitly do not count, because those deletes are intentional (ADR 0030).
 
 Releasing ownership counts as a loss even though it writes nothing, because other sources can then overwrite the
 released fields.

@@ -9,8 +9,8 @@ After the ``approve`` or ``apply`` command has failed, the deletion may need a n
 before that approval is requested. An approval can take days, and the hosts would otherwise have no location during that
 time.
 
-If restoring the links would itself need approval, the hosts would have to wait anyway. In that case, only the
-replacement is submitted for approval.
+If restoring the links would itself need approval, as after Infrahub is restored from a backup, the hosts would have to
+wait anyway. In that case, only the replacement is submitted for approval.
 """
 
 from __future__ import annotations

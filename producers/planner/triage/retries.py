@@ -5,8 +5,8 @@ skips a failed write and reports a problem until the retry policy allows another
 the end of the plan.
 
 Sometimes Infrahub accepts a write, but later syncs keep having to write the same value again. A value that does not
-persist is always reported as a problem. The write is also skipped until the next retry is due, unless it changes other
-values too.
+persist is always reported as a problem. If the write changes no other values, it is also skipped until the next retry
+is due.
 
 While a write is being skipped, the source may give the object's row a new id. The plan still records that id, so that
 the next sync matches the row to the right object.

@@ -1,6 +1,7 @@
 """Keep an approval request unchanged while a person reviews it, even if the source keeps changing (ADR 0032).
 
-The *standing request* is the source's oldest approval request that is still valid. Later syncs do not replace it.
+The *standing request* is the source's oldest approval request whose changes are all still valid. Later syncs do not
+replace it.
 
 Suppose that the standing request creates site ams and makes 60 updates, including a new serial for sw1. The source
 changes again during the review. The next plan then has three groups of changes:

@@ -5,7 +5,8 @@ The result is a :class:`Diff`. Suppose that the source has the devices sw1, sw2 
 * sw1 has the same values in Infrahub, so it is unchanged.
 * sw2 has a different serial number in Infrahub, so it gets an update.
 * sw3 does not exist in Infrahub, so it gets a create.
-* A fourth device, sw4, exists only in Infrahub. It gets a *recorded delete*, which is reported but not executed.
+* A fourth device, sw4, exists only in Infrahub. It gets a *recorded delete*, which is only reported. The ``deletes``
+  package decides later whether to execute that delete.
 
 The diffsync library performs the comparison. Values are compared as text, so 1, 1.0 and true are all different. Objects
 and their links are compared by id rather than by name. Renaming a site therefore updates the site, and does not change
