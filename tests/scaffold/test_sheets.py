@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -161,6 +162,33 @@ def test_new_type_waits_for_its_manufacturer_and_then_keeps_it(trial: Trial, cli
     trial.run(*SYNC)
     (trial.folder / "devices.csv").write_text("name,vendor,model\nsw1,Acme,X1\nsw2,,X2\n")
     assert not trial.plan()
+
+
+def test_device_keeps_its_type_while_its_new_model_has_no_vendor(trial: Trial, cli_database: Path) -> None:
+    trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
+    model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
+    trial.serve_kinds(kind("Manufacturer"), model, kind("Device", relationship("device_type", "AcmeDeviceType")))
+    header = "name,vendor,model,remark\n"
+    rows = [f"sw{number},Acme,X{number},ok\n" for number in range(1, 13)]  # Enough to avoid a mass delete.
+    init(trial, header + "".join(rows), "--no-extension")
+    config = yaml.safe_load(trial.read())
+    (types,) = (entry for entry in config["schema_mapping"] if entry["name"] == "AcmeDeviceType")
+    types["filters"].append({"field": "vendor", "operation": "!=", "value": "Bolt"})
+    types["filters"].append({"field": "remark", "operation": "has_value"})
+    (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
+    trial.run(*SYNC)
+
+    without_vendor = "sw1,,Y1,ok\nsw2,,Y1,ok\n"
+    without_model = "sw3,Acme,,ok\n"
+    excluded_by_user = "sw4,Bolt,Z1,ok\nsw5,Acme,Z2,\n"
+    sheet = trial.folder / "devices.csv"
+    sheet.write_text(header + without_vendor + without_model + excluded_by_user + "".join(rows[5:]))
+    output = trial.run(*SYNC)
+    assert re.findall(r"'(X\d)' → null", output) == ["X3", "X4", "X5"]
+    assert "device_type refers to a row that is excluded by the filter `vendor has_value`" in output
+
+    sheet.write_text(sheet.read_text().replace(",,Y1", ",Acme,Y1"))
+    assert re.findall(r"'(X\d)' → AcmeDeviceType 'Y1'", trial.run(*SYNC)) == ["X1", "X2"]
 
 
 @pytest.mark.parametrize("key", ["name__value", "shortname__value"])

@@ -104,6 +104,21 @@ def _find_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, ro
     return {node_id for node_id in node_ids if matches.get_row(node_id) is None}
 
 
+def _is_incomplete_peer(row: Row, peer_rows: Iterable[ExcludedRow]) -> bool:
+    """Return whether a peer comes from the row's own sheet, and is excluded for lack of a value that it is made from.
+
+    ``init`` writes filters such as ``vendor has_value`` for these peers. They do not mean that the peer is unwanted.
+    """
+    for peer in peer_rows:
+        entry = (peer.ancestor or peer).entry
+        condition = peer.filter.condition
+        is_same_sheet = entry.row_set == row.record.entry.row_set
+        is_mapped_column = any(condition.path in mapped.input_paths for mapped in entry.fields)
+        if condition.operation == "has_value" and is_same_sheet and is_mapped_column:
+            return True
+    return False
+
+
 class _LinkResolver:
     """Decides which peers a row gets in the fields that refer to excluded rows."""
 
@@ -150,10 +165,12 @@ class _LinkResolver:
         for rows in excluded:
             named |= _find_nodes(self._context, self._index, self._matches, rows)
 
+        # A new model whose vendor is blank gets no device type yet, so the device keeps its old type until then.
+        awaits_new_peer = all(_is_incomplete_peer(row, rows) for rows in excluded)
         kept, loses_peer = [], False
         for peer in node.get_pointers(name):
             if peer.id not in named:
-                loses_peer |= self._deletes.is_dropped(peer.id)
+                loses_peer |= self._deletes.is_dropped(peer.id) and not awaits_new_peer
             elif peer.id in self._deletes:  # ``unlinks`` keeps the link for as long as the delete is not made.
                 self.unlinks.add(Unlink(PeerPointer(node.kind, node.id), name, peer))
                 loses_peer = True
