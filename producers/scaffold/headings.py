@@ -6,7 +6,7 @@ Suppose that ``london_ports.csv`` has the headings ``Switch, Port, Port Descript
 2. If a heading is a synonym for the kind, that column identifies the objects. ``Port`` is therefore the interface's
    name. Likewise, ``IP Address`` identifies the rows in a file of addresses, and ``Model`` in a file of device types.
 3. An interface is also identified by its device. ``Switch`` is a synonym for device, so that column names the device.
-4. A synonym for the kind is ignored at the start of other headings, so ``Port Description`` is the description.
+4. Any other heading may start with a synonym for the kind, so ``Port Description`` is the description.
 """
 
 from __future__ import annotations

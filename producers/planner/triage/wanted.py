@@ -114,7 +114,10 @@ class WantedPlan:
         return self._could_plan(rejected) and fields.isdisjoint(self._conflicting_fields)
 
     def lacks_row(self, create: HeldChange) -> bool:
-        """Return whether the source has no row for the object of an earlier create, by its key or its row id."""
+        """Return whether the source has no row for the object of an earlier create, by its key or its row id.
+
+        The search by row id ignores skipped rows.
+        """
         ref = ObjectRef.build(create.operation.kind, create.operation.identity)
         return ref not in self.computed.matches.refs and not self._has_valid_row(create.change)
 
