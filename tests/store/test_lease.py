@@ -111,7 +111,7 @@ async def test_invalid_claim_is_refused(
 
 
 async def test_unregistered_binding_cannot_be_claimed(writer: WriterStore) -> None:
-    with pytest.raises(StoreError, match=r"(?i)binding"):
+    with pytest.raises(StoreError, match="Destination -1 does not exist"):
         await claim(writer, -1)
 
 
