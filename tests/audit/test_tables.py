@@ -138,7 +138,9 @@ EDITS = {
         ),
         "delete from ledger.run where run_id = 'tags-11'": "ledger.run with binding_id 2, run_id tags-11 is missing",
         "insert into ledger.node values (1, 'new', 'K', 'n', '{}', '')": "node_id new cannot be derived from the log",
-        "insert into ledger.node values (99, 'new', 'K', 'n', '{}', '')": "binding_id 99, node_id new cannot be derived",
+        "insert into ledger.node values (99, 'new', 'K', 'n', '{}', '')": (
+            "binding_id 99, node_id new cannot be derived"
+        ),
         "update ledger.projection_cursor set hash = sha256(hash)": "binding_id 1 differs from the log in hash",
     },
     "lookup columns": {
