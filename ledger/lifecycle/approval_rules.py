@@ -195,7 +195,6 @@ def list_forced_fields(changes: Sequence[Change]) -> list[str]:
 
 # Branch-agnostic writes take effect on every branch at once, so they cannot be proposed and need a decision instead.
 
-# The writer compares this hold, including its reason, with the holds of stored plans and requests. Do not reword it.
 AGNOSTIC_HOLD = Hold(
     cause="branch_agnostic",
     reason="it writes branch-agnostic data, and so goes to the default branch without a Proposed Change",

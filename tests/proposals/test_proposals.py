@@ -19,6 +19,7 @@ from ledger.app.sync.status import get_sync, list_syncs
 from ledger.app.worker.notifications.notifier import Notifier
 from ledger.core.errors import ConfigurationError, ConflictError, RefusalError
 from ledger.core.exit_codes import ExitCode
+from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from scripts.servers.sandbox.store.proposed_changes import ProposedChange
 from tests.support.harness.cli import CONFIGURATION, SYNC, TOKEN, CommandLine, make_tags, reviewed, run_main
@@ -506,7 +507,9 @@ async def test_unlink_is_not_proposed_while_its_delete_waits(site: Installation)
 
 
 @pytest.mark.parametrize("serial_branch", ["agnostic"])
-async def test_agnostic_write_is_held_apart_and_applied_directly(site: Installation) -> None:
+async def test_agnostic_write_is_held_apart_and_applied_directly(
+    site: Installation, monkeypatch: pytest.MonkeyPatch
+) -> None:
     await sync(site, "abcde")
     fields = {"a": {"serial": "1"}, "b": NEW}
     result = await propose(site, "ab", **fields)
@@ -516,6 +519,9 @@ async def test_agnostic_write_is_held_apart_and_applied_directly(site: Installat
     tag = site.cli.sandbox.store.branches["main"].nodes
     assert tag[site.find("a")].values["serial"] is None
 
+    # An upgrade can reword the reason while the request waits.
+    reworded_hold = AGNOSTIC_HOLD.model_copy(update={"reason": "it bypasses the Proposed Change"})
+    monkeypatch.setattr("consumers.writer.admission.approval.AGNOSTIC_HOLD", reworded_hold)
     await site.app.approve(result.held_run.run_id, reason="checked")
     assert (await site.app.wait(result.held_run.run_id)).state == "applied"
     assert (tag[site.find("a")].values["serial"], list_states(site)) == ("1", ["open"])
