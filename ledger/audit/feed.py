@@ -135,8 +135,8 @@ class FeedMessage(View):
         "with the highest revision. If revisions are equal, keep the message that arrived last."
     )
     time: datetime = Field(
-        description="When the ledger recorded the event that this message reports: an operation's outcome, a "
-        "merge or the end of a run."
+        description="The time at which the ledger recorded the reported event. That event is an operation's "
+        "outcome, a merge or the end of a run."
     )
     url: str
     branch: str
@@ -199,7 +199,7 @@ class OperationMessage(ObjectChange, FeedMessage):
     )
     part: Part | None = Field(
         default=None,
-        description="One part of the operation's values. Set only if the values are split across several messages.",
+        description="If the operation's values are split across several messages, this is the part in this message.",
     )
 
 

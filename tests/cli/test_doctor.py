@@ -186,7 +186,7 @@ def test_other_version_is_reported(
 
 
 def test_superuser_gets_a_warning(cli: CommandLine) -> None:
-    assert "could rewrite the ledger" in cli.expect(0, "doctor", APPLY_LEDGER_DSN=cli.get_dsns().admin)
+    assert "privileges to rewrite the ledger" in cli.expect(0, "doctor", APPLY_LEDGER_DSN=cli.get_dsns().admin)
 
 
 @pytest.mark.slow

@@ -1,7 +1,7 @@
 """Run a sandbox, a worker and the dashboard, with a delete, a conflict and a manual edit to decide.
 
-This is an ordinary ``apply-ledger up`` with the README's approval rule. Only Infrahub and the identity provider are
-stand-ins.
+This is an ordinary ``apply-ledger up`` in which deletes and large plans need approval. Only Infrahub and the identity
+provider are stand-ins.
 """
 
 from __future__ import annotations

@@ -538,7 +538,7 @@ async def _check_ledger(context: Context) -> Results:
     login = await ledger.read_login()
     if login.is_owner:
         yield _warn(
-            f"The login {login.name} could rewrite the ledger.",
+            f"The database login {login.name} has enough privileges to rewrite the ledger.",
             "Use a dedicated login that has only the database role ledger_writer.",
         )
     elif login.is_writer:

@@ -122,7 +122,10 @@ def select_conflicts(
         wanted = _select_fields(name, matches, fields, source)
         selected += [item for item in matches if item.field in wanted]
     if len({(item.url, item.branch) for item in selected}) > 1:
-        raise UsageError("The conflicts are at several destinations.", next_action="choose one with --url and --branch")
+        raise UsageError(
+            "The conflicts are at several destinations, but one command can resolve conflicts at only one destination.",
+            next_action="choose the destination with --url and --branch",
+        )
     return selected
 
 

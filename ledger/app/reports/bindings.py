@@ -43,7 +43,7 @@ class BindingView(View):
     writer: WriterView
     worker_host: str | None = Field(
         default=None,
-        description="The host of a worker process that is running for this destination, even if the worker is idle.",
+        description="The host of a worker process that serves this destination. The worker may be idle.",
     )
     in_flight: InFlightView | None
     settle_for: float = Field(

@@ -118,7 +118,7 @@ METRICS = {
     "frozen": MetricType("gauge", _BINDING, "1 while a freeze stops all writes."),
     "open_commands": MetricType("gauge", _BINDING, "Number of unfinished commit, resume and stop commands."),
     "oldest_open_command_age_seconds": MetricType(
-        "gauge", _BINDING, "Age of the oldest unfinished commit, resume or stop command, or 0."
+        "gauge", _BINDING, "Age of the oldest unfinished command (commit, resume or stop). 0 if there is none."
     ),
     "checkpoint_position": MetricType(
         "gauge", _BINDING, "Log position at which the newest checkpoint was recorded, or 0."

@@ -287,8 +287,11 @@ class _NameChooser:
 
     def _list_duplicates(self, record: SourceRecord) -> list[SourceRecord]:
         """Return some other records with the same plain name. With wrong identifiers, there are thousands."""
-        slots = self._list_slots(record, record.values[self._field])
-        return [duplicate for slot in slots for duplicate in self._records_by_name[slot][:2] if duplicate is not record]
+        duplicates = []
+        for slot in self._list_slots(record, record.values[self._field]):
+            first_records = self._records_by_name[slot][:2]  # One of the two can be the record itself.
+            duplicates += [other for other in first_records if other is not record]
+        return duplicates
 
     def _is_plain_name(self, record: SourceRecord, name: str) -> bool:
         return any(slot in self._records_by_name for slot in self._list_slots(record, name))
