@@ -1107,6 +1107,13 @@ MUTANTS = (
         "tests/deletes/test_cables.py::test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked",
     ),
     Mutant(
+        "sheet: a nameless row protects a switch, but not its ports",
+        "producers/planner/match/skipped.py",
+        "return find_reachable(parts, node_ids)",
+        "return set(node_ids)",
+        "tests/deletes/test_removed_rows.py::test_row_without_a_name_delays_the_delete_of_a_whole_switch",
+    ),
+    Mutant(
         "sheet: a marker of na_values is written",
         "producers/planner/extract/cells.py",
         "unknown.add(path)",

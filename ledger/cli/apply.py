@@ -491,8 +491,8 @@ def _print_rejection(approval: Approval) -> None:
     has_other_changes = not holds or not all(hold.doubts_renames or hold.is_guess for hold in holds)
     if any(hold.is_guess for hold in holds):
         stderr.print(
-            f"Rejecting a rename deletes nothing. If {approval.request.source} still has the new name, the next pass "
-            "will ask whether to replace the old object with a new one."
+            f"If you have rejected a rename, nothing is deleted. While {approval.request.source} has the new name, the "
+            "next pass will ask whether to replace the old object with a new one."
         )
     if has_doubted_renames:  # Rejecting them refuses no change: it says that the rows are not the same objects.
         stderr.print(
@@ -506,7 +506,7 @@ def _print_rejection(approval: Approval) -> None:
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
             f"The rejection lasts until {approval.request.source} no longer asks for these changes. To lift the "
-            "rejection earlier, run `approve --yes`."
+            f"rejection earlier, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`."
         )
     if approval.remainder:
         stderr.print(

@@ -457,6 +457,29 @@ async def test_invalid_row_does_not_unplug_a_rejected_switch(net: Network) -> No
 
 
 @slow
+@pytest.mark.parametrize("fate", ["rejected", "waiting"])
+async def test_parts_stay_with_a_switch_that_a_nameless_row_may_describe(net: Network, fate: str) -> None:
+    before = net.read()
+    del net.rows["ip"], net.rows["c1"]
+    net.rows["c2"]["label"] = POWER
+    await drop_switch(net, fate)
+    net.add("devices", "nameless", tags=[])
+    net.rows["nameless"]["name"] = None
+
+    result = await net.sync()
+
+    assert (result.held_run, net.read()) == (None, before)
+
+    del net.rows["nameless"]
+    result = await net.sync()
+    if fate == "rejected":
+        assert (result.held_run, net.read()) == (None, before)
+    else:
+        await net.approve(result)
+        assert before.keys() - net.read().keys() == {"sw1", "sw1:1", "ip", CABLE}
+
+
+@slow
 async def test_later_edits_sync_after_a_rule_has_held_the_unlinks_themselves(net: Network) -> None:
     expected = net.read()
     net.cli.declare("require_approval = { deletes = true, more_than = 3 }")

@@ -70,7 +70,7 @@ async def test_dropped_object_is_named_once_with_the_source_that_keeps_it(lab: L
     await lab.sync("netbox", hosts("a", "b", "c", "own"))
     await lab.sync("cmdb", hosts("a"))
     run = await lab.sync("netbox", hosts("b", "c"))
-    assert run.warnings == ("netbox no longer has 1 shared object: LabHost 'a' stays, because cmdb still has it.",)
+    assert run.warnings == ("netbox no longer has 1 object: LabHost 'a' stays, because cmdb still has it.",)
     assert (run.findings, run.held) == ((), None)
     assert (await lab.plan("netbox", hosts("b", "c"))).warnings == ()
 
@@ -80,9 +80,7 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
     for source in ("netbox", "cmdb", "noc"):
         await lab.sync(source, shared)
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
-    assert warning.startswith(
-        "netbox no longer has 5 shared objects: LabHost 'z' stays, because cmdb and noc still have"
-    )
+    assert warning.startswith("netbox no longer has 5 objects: LabHost 'z' stays, because cmdb and noc still have")
     assert warning.endswith("LabPort 'z / eth1' stays, because cmdb and noc still have it; and 2 more.")
 
 

@@ -36,6 +36,12 @@ class Composition:
         """Return whether a link leads from a standalone object, such as an address or service, to a port or device."""
         return self._is_standalone(link.holder.kind) and not self._is_standalone(link.peer.kind)
 
+    def is_part_of_peer(self, link: Link) -> bool:
+        """Return whether a link is an assignment, or leads from a component to an object that the component needs."""
+        end = self._schema.kinds[link.holder.kind].relationships[link.field]
+        is_mandatory = end.cardinality == "one" and not end.optional
+        return self.is_assignment(link) or (is_mandatory and self.is_component(link.holder.kind))
+
     def is_cable_end(self, link: Link) -> bool:
         """Return whether a link leads from a cable to a port. The number of its ends does not matter."""
         return self.is_exclusive_member(link) and self._is_cable(link.holder.kind, link.field, link.peer.kind)

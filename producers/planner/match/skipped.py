@@ -1,7 +1,8 @@
 """Decides how a skipped source row affects other objects.
 
 * Any Infrahub object that the skipped row might describe is left unchanged. An invalid row does not mean that its
-  object has been removed from the source.
+  object has been removed from the source. Such an object stays whole. For example, a device row without a name might
+  describe any switch that has no row, so those switches also keep their ports, addresses and cables.
 * Suppose that the skipped row would have created or renamed a tag. A device with an optional link to that tag is still
   synced, but the link is left out. The device's list of tags is then incomplete, so its existing tags are kept, both in
   Infrahub and in the ledger.
@@ -9,7 +10,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import replace
 from typing import Any
 
@@ -17,7 +19,9 @@ from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
+from ledger.plan.split import find_reachable
 from ledger.plan.values import check_value
+from producers.planner.deletes.composition import Composition
 from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems
@@ -64,7 +68,9 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     A row without a match may describe any unmatched node that has its row id, or whose claimed identity agrees with
     the parts of the row's identity that are valid. If a part is invalid, that includes a node which an earlier pass has
     released. Otherwise matching has decided that the row is another object, which may be waiting for that node to go.
-    The result also includes the nodes of missing nested lists, and the nodes that a skipped row appears to rename.
+
+    The result also includes the parts of each node whose identity agrees, the nodes of missing nested lists, and the
+    nodes that a skipped row appears to rename.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -82,10 +88,33 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
             partial_identities.add(row.record, row.ref.identity, row.invalid_fields | _find_typos(context, row))
             node_ids.update(matches.predecessors.get(row.record, ()))
 
+    fitting_ids = set()
     for node_id in context.claims.own | context.claims.dropped:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
-            node_ids.add(node_id)
-    return node_ids
+            fitting_ids.add(node_id)
+    return node_ids | _include_unmatched_parts(context, matches, fitting_ids)
+
+
+def _include_unmatched_parts(context: PlanningContext, matches: Matches, node_ids: Set[str]) -> set[str]:
+    """Return some nodes together with their parts that have no row, such as a switch's ports and their addresses.
+
+    The plan has no delete of the switch. The parts would otherwise get deletes of their own, to which a person's
+    decision about the switch does not apply.
+    """
+    if not node_ids:
+        return set()
+    composition = Composition(context.schema)
+    unmatched_ids = {node.id for node in matches.unmatched}
+    parts = defaultdict(list)
+    for node in matches.unmatched:
+        for name, peer in node.iter_links():
+            if peer.id not in unmatched_ids:
+                continue
+            # The mapping can have either end of a link: the ports of a cable, or the cable of a port.
+            for link in Link(PeerPointer(node.kind, node.id), name, peer).list_ends(context.schema):
+                if composition.is_part_of_peer(link):
+                    parts[link.peer.id].append(link.holder.id)
+    return find_reachable(parts, node_ids)
 
 
 def _find_typos(context: PlanningContext, row: Row) -> set[str]:

@@ -39,7 +39,7 @@ from ledger.plan.report import MAX_EXAMPLES
 from ledger.plan.values import omit_blanks
 from producers.planner.extract.records import ObjectRef
 from producers.planner.match.row_ids import choose_issuers
-from producers.planner.model import DesiredObject, ObjectId, PlanningContext
+from producers.planner.model import DesiredObject, Matches, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.ownership.unstated import UnstatedValueFinder
@@ -95,15 +95,19 @@ def warn_about_unseen_nodes(context: PlanningContext, resolution: Resolution, pr
     return [warning]
 
 
-def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change]) -> list[str]:
-    """Return a warning that names the objects which the source drops, but which stay for other sources.
+def warn_about_kept_objects(context: PlanningContext, matches: Matches, changes: Iterable[Change]) -> list[str]:
+    """Return a warning that names the objects which the source drops, but which stay because they are in use.
 
-    Later plans ignore such an object, so it is reported only this once.
+    An object is in use if another source has it, or if a row of any source refers to it. The object is reported only
+    by the plan that releases it.
     """
     claims = context.claims
     kept: list[tuple[ObjectRef, str]] = []
     for change in changes:
-        if change.claim is None or not claims.is_used_by_others(change.target) or not claims.is_release(change.claim):
+        if change.claim is None:
+            continue
+        is_in_use = claims.is_used_by_others(change.target) or change.target in matches.referenced
+        if not is_in_use or not claims.is_release(change.claim):
             continue
         if ref := context.destination.get_ref(change.target):
             kept.append((ref, change.target))
@@ -111,18 +115,21 @@ def warn_about_kept_objects(context: PlanningContext, changes: Iterable[Change])
         return []
 
     kept.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # Devices are better examples than ports.
-    examples = [_explain_kept_object(context, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
+    examples = [_explain_kept_object(context, matches, ref, node_id) for ref, node_id in kept[:MAX_EXAMPLES]]
     if omitted := len(kept) - len(examples):
         examples.append(f"and {omitted:,} more")
-    return [f"{context.source} no longer has {format_count(len(kept), 'shared object')}: {'; '.join(examples)}."]
+    return [f"{context.source} no longer has {format_count(len(kept), 'object')}: {'; '.join(examples)}."]
 
 
-def _explain_kept_object(context: PlanningContext, ref: ObjectRef, node_id: str) -> str:
+def _explain_kept_object(context: PlanningContext, matches: Matches, ref: ObjectRef, node_id: str) -> str:
+    name = format_object(ref.kind, ref.identity)
+    if not context.claims.is_used_by_others(node_id):
+        return f"{name} stays, because a row still refers to it in {matches.referenced[node_id]}"
     claimants = context.claims.list_other_claimants(node_id)
     sources = claimants or context.claims.list_other_users(node_id)
     singular, plural = ("has", "have") if claimants else ("links to", "link to")
     verb = singular if len(sources) == 1 else plural
-    return f"{format_object(ref.kind, ref.identity)} stays, because {' and '.join(sources)} still {verb} it"
+    return f"{name} stays, because {' and '.join(sources)} still {verb} it"
 
 
 def _find_unseen_nodes(context: PlanningContext) -> Set[str]:
