@@ -13,7 +13,7 @@ from ledger.plan.claims import Claim
 from ledger.plan.coverage import Providers
 from ledger.projections.ownership_table import StoredOwnership
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.deletes.composition import Composition
+from producers.planner.composition import Composition
 from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import UniqueId

@@ -8,6 +8,4 @@ Three modules keep an object intact until it is actually deleted:
 * ``containment`` keeps the object's parts, such as the ports of a device.
 * ``unlinks`` keeps the links that point to the object.
 * ``excluded`` keeps those links when a filter has excluded the object's row.
-
-``composition`` works out from the schema which objects are parts of other objects.
 """

@@ -19,7 +19,7 @@ from collections.abc import Iterator, Sequence
 
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.nodes import PeerPointer
-from producers.planner.deletes.composition import Composition
+from producers.planner.composition import Composition
 from producers.planner.match.declared import DeclaredObject
 from producers.planner.model import Matches, PlanningContext
 

@@ -27,7 +27,7 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
-from producers.planner.deletes.composition import Composition
+from producers.planner.composition import Composition
 from producers.planner.model import Dependency, PlanningContext
 
 

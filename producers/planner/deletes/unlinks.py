@@ -31,7 +31,7 @@ from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.dispositions import Disposition
 from ledger.plan.ids import TargetId
 from ledger.plan.split import find_reachable
-from producers.planner.deletes.composition import Composition
+from producers.planner.composition import Composition
 from producers.planner.deletes.grace import find_due_dates
 from producers.planner.deletes.plan import DeletePlan
 from producers.planner.deletes.prune import is_own, is_protected_as_adopted

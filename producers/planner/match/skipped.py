@@ -21,7 +21,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
 from ledger.plan.split import find_reachable
 from ledger.plan.values import check_value
-from producers.planner.deletes.composition import Composition
+from producers.planner.composition import Composition
 from producers.planner.extract.records import ObjectRef, SourceRecord
 from producers.planner.model import Matches, PlanningContext, Row
 from producers.planner.problems import Problems

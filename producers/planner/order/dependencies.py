@@ -23,7 +23,7 @@ from ledger.plan.claims import Claim
 from ledger.plan.describe import is_reference
 from ledger.plan.ids import NodeId, TargetId, get_node_target
 from ledger.plan.model import PlannedOperation, collect_removed
-from producers.planner.deletes.composition import Composition
+from producers.planner.composition import Composition
 from producers.planner.deletes.containment import iter_containment_dependencies
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import ComputedPlan, Dependency, Draft, PlanningContext
