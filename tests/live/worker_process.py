@@ -6,7 +6,7 @@ import asyncio
 import signal
 import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
@@ -17,6 +17,7 @@ from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.infrahub.gateway import DispatchGuard
+from ledger.infrahub.server import SchemaCache
 from ledger.store.ledger import Ledger
 from tests.support.harness.real_writer import build_writer_settings, opener_for
 
@@ -42,6 +43,8 @@ def run(config: WorkerConfig, connection: Connection) -> None:
 async def _serve(config: WorkerConfig, connection: Connection) -> None:
     settings = build_writer_settings(Path(config.root), **config.timeouts)
     opener = opener_for(config.url, config.branch, config.token, settings.request_timeout)
+    # Cache the schema, as a real worker does. A dozen workers that fetch it for every run can overload a small server.
+    opener = replace(opener, schema_cache=SchemaCache(Path(config.root) / "schemas"))
 
     def open_and_report(binding: DestinationBinding, *, run_id: str, guard: DispatchGuard) -> Any:
         """Report a run during its admission, when this worker holds the lease but has not written yet."""
