@@ -351,10 +351,11 @@ class Checks:
         needed = set()
         for fields in [*review.creates.values(), *review.updates.values()]:
             needed.update(fields.get(ENDS, ()))
+        renamed = _apply_shown_values(review, nodes)  # A review refers to objects by their new names.
         for (cable, name), ports in self._set_by_hand.items():
             is_moved = name == ENDS and cable in nodes and nodes[cable].links[ENDS] == ports
             is_in_request = cable in review.deletes or ENDS in review.updates.get(cable, {})
-            if is_moved and not is_in_request and any(_build_key(nodes[port], nodes) in needed for port in ports):
+            if is_moved and not is_in_request and any(_build_key(renamed[port], renamed) in needed for port in ports):
                 return True
         return False
 
@@ -402,6 +403,16 @@ def _is_shown(shown: ShownFields, node: Node, name: str, nodes: Nodes) -> bool:
     for peer_id in node.links[name]:
         peers.add(peer_id if peer_id in shown[name] else _build_key(nodes[peer_id], nodes))
     return bool(shown[name] == peers)
+
+
+def _apply_shown_values(review: Review, nodes: Nodes) -> Nodes:
+    """Return the nodes with the attribute values that they will have if a request is approved."""
+    updated = {}
+    for node_id, node in nodes.items():
+        shown = review.updates.get(node_id, {})
+        values = {name: shown.get(name, value) for name, value in node.values.items()}
+        updated[node_id] = replace(node, values=values)
+    return updated
 
 
 def _build_key(node: Node, nodes: Nodes) -> Key:

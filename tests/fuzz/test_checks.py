@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from tests.fuzz.checks import Checks, Node, Nodes
-from tests.fuzz.inventory import DEVICE, EAST, KINDS, PORT, TAG, Inventory
+from tests.fuzz.inventory import CABLE, DEVICE, EAST, ENDS, KINDS, PORT, TAG, Inventory
 from tests.fuzz.reviews import Key, Review
 
 _FIRST = Inventory(0)
@@ -118,3 +118,17 @@ def test_blank_must_keep_a_manual_edit_only_if_the_field_was_empty(
     checks.check_pass(EAST, blank.export(), edited, after)
     checks.check_in_sync(EAST, blank.export(), after)
     assert [failure.check for failure in checks.failures.values()] == failed
+
+
+@pytest.mark.parametrize(("port", "is_needed"), [(62, True), (52, False)])
+def test_taken_port_is_recognised_by_the_name_that_the_request_gives_its_switch(port: int, *, is_needed: bool) -> None:
+    before = _build_nodes(_FIRST)
+    replugged = _relink(before, 84, ENDS, [51, port])
+    checks = _start_checks(_FIRST)
+    checks.note_manual_edit(before, replugged)
+    end = Key(PORT, (frozenset([Key(DEVICE, ("sw50",))]), "e2"))  # This is port 52 now, and port 62 after the renames.
+    review = Review(
+        creates={Key(CABLE, ("c100",)): {ENDS: {end}}},
+        updates={"50": {"name": "n100"}, "60": {"name": "sw50"}},
+    )
+    assert checks.needs_taken_port(review, replugged) is is_needed
