@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from typing import Literal, NamedTuple
 
 from ledger.core.schema import Kind, Relationship
@@ -111,6 +111,7 @@ def _find_ends(table: Table, *, allows_any_side: bool) -> list[_End]:
             columns_by_side[side].setdefault(role, column)
 
     usual_words = set(load_vocabulary().cables.sides)
+    _join_half_ends(columns_by_side, usual_words)
     ends, usual_ends = [], []
     for side, columns in columns_by_side.items():
         if "port" in columns:
@@ -127,6 +128,20 @@ def _find_ends(table: Table, *, allows_any_side: bool) -> list[_End]:
 
     found = ends if allows_any_side and len(usual_ends) < 2 else usual_ends
     return sorted(found, key=lambda end: table.columns.index(end.device)) if len(found) == 2 else []
+
+
+def _join_half_ends(columns_by_side: dict[_Side, dict[_Role, Column]], usual_words: Set[str]) -> None:
+    """Pair a lone device with a lone port, whose headings name one side differently: ``Connected To, Remote Port``."""
+    lone_ports, lone_devices = [], []
+    for side, columns in columns_by_side.items():
+        if not side or not usual_words.issuperset(side):
+            continue
+        if columns.keys() == {"port"}:
+            lone_ports.append(side)
+        elif columns.keys() in ({"device"}, {"side"}):
+            lone_devices.append(side)
+    if len(lone_ports) == 1 and len(lone_devices) == 1:
+        columns_by_side[lone_ports[0]] |= columns_by_side.pop(lone_devices[0])
 
 
 def _split_heading(heading: str) -> list[str]:
@@ -227,13 +242,15 @@ def _read_cell(column: Column) -> str:
 def _select_connected_rows(entry: DraftEntry, ends: Sequence[_End]) -> None:
     """Filter out the unused ports that a sheet lists, and draft the entry only from the rows that have both ends.
 
-    Other sheets get no filter, so that a cell which is cleared by mistake is a problem, and does not delete a cable.
+    The filter reads only the device. The planner refuses to exclude a row that still has the port of that end.
     """
     for end in ends:
         devices, ports = (Expression.from_column(column).evaluate(entry.rows) for column in end)
         if any(not has_data(device) and not has_data(port) for device, port in zip(devices, ports, strict=True)):
             entry.add_filter(FilterTable(field=end.device.name, operation="is_not_empty"))
-            entry.comments.append(f"Guess: a row without {end.device.name} is an unused port, and is left out.")
+            entry.comments.append(
+                f"Guess: a row without {end.device.name} and {end.port.name} is an unused port, and is left out."
+            )
     for end in ends:
         for column in end:
             entry.rows = list_filled_rows(column, entry.rows)

@@ -6,12 +6,14 @@ refers to the VLAN by its number, so ``init`` makes that number a row id. In add
 
 * The site and the VLANs are renamed only by an approval, and keep their ids unless a person approves a replacement.
 * A cable is never created without both of its ends. It keeps its id as long as it keeps its label or its ports.
+* A typo in the row of a cable neither deletes that cable nor changes its ends.
 * While the number of a VLAN repeats, no VLAN is deleted. If the rows differ, that VLAN and its prefix stay as they are.
 * If nothing is faulty, waiting or rejected, then Infrahub has the site's name, the VLANs and the cables of the sheets.
 """
 
 from __future__ import annotations
 
+import random
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -42,6 +44,16 @@ _EDIT_WEIGHTS = {
     "tidy": 2,
 }
 
+_CABLE_HEADINGS = ("Label", "Device A", "Port A", "Device B", "Port B")
+_CABLE_TYPOS = {
+    "missing port": {"Port B": "p99"},
+    "occupied port": {"Device B": "sw-4", "Port B": "eth0"},
+    "same port": {"Device A": "sw-4", "Port A": "p1", "Device B": "sw-4", "Port B": "p1"},
+    "duplicate label": {"Label": "trunk"},
+    "cleared device": {"Device B": ""},
+    "cleared port": {"Port B": ""},
+}
+
 
 @dataclass
 class Cable:
@@ -60,6 +72,7 @@ class Campus:
         cables: The cable of each switch, by the switch's number.
         pasted: The sheets whose alphabetically first row is there twice.
         reused_number: The number of a VLAN that a second, different row has too.
+        cable_typo: The number of a switch whose cable has a typo in its row, and the name of that typo.
     """
 
     site_name: str = "York"
@@ -67,6 +80,7 @@ class Campus:
     cables: dict[int, Cable] = field(default_factory=lambda: {1: Cable(label="L0-p1"), 2: Cable(), 3: Cable(core=5)})
     pasted: set[str] = field(default_factory=set)
     reused_number: int | None = None
+    cable_typo: tuple[int, str] | None = None
 
     def list_cable_rows(self, switches: Sequence[Switch]) -> dict[int, list[str]]:
         """Return the cells of each cable whose switch is in the sheets, by the switch's number."""
@@ -82,8 +96,13 @@ class Campus:
         write_sheets(folder, switches)
         sheets = {name: (folder / f"{name}.csv").read_text().splitlines() for name in ("devices", "ports")}
         sheets["devices"] = [line.replace("York", self.site_name) for line in sheets["devices"]]
-        sheets["cables"] = ["Label,Device A,Port A,Device B,Port B", "trunk,sw-4,eth0,sw-5,eth0"]
-        sheets["cables"] += [",".join(cells) for cells in self.list_cable_rows(switches).values()]
+        unused_port = ",sw-4,spare,,"
+        sheets["cables"] = [",".join(_CABLE_HEADINGS), "trunk,sw-4,eth0,sw-5,eth0", unused_port]
+        for number, cells in self.list_cable_rows(switches).items():
+            row = dict(zip(_CABLE_HEADINGS, cells, strict=True))
+            if self.cable_typo is not None and self.cable_typo[0] == number:
+                row |= _CABLE_TYPOS[self.cable_typo[1]]
+            sheets["cables"].append(",".join(row.values()))
         sheets["vlans"] = ["VLAN ID,Name", *(f"{number},{name}" for number, name in self.vlans.items())]
         sheets["prefixes"] = ["Prefix,VLAN", *(f"10.1.{number}.0/24,{number}" for number in self.vlans)]
         if self.reused_number in self.vlans:
@@ -162,6 +181,15 @@ class CampusHistory(FolderHistory):
                 self.tidy()
         print(edit, campus)
 
+    def mistype_cable(self, choices: random.Random) -> None:
+        """Correct the previous typo in the sheet of cables, and usually make another."""
+        self.campus.cable_typo = None
+        if choices.random() < 0.6:
+            typo = choices.choice(list(_CABLE_TYPOS))
+            self.campus.cable_typo = choices.choice([1, 2, 3]), typo
+            self.situations[typo] += 1
+            print("mistype", self.campus.cable_typo)
+
     def rename_site(self) -> bool:
         """Rename York, unless it is still being renamed or a switch is moving. Return whether it was renamed."""
         objects = self._read()
@@ -180,6 +208,7 @@ class CampusHistory(FolderHistory):
         """Remove the repeated rows, and correct the faulty cells."""
         self.campus.pasted.clear()
         self.campus.reused_number = None
+        self.campus.cable_typo = None
         for switch in self.switches:
             switch.faults.clear()
 
@@ -200,7 +229,8 @@ class CampusHistory(FolderHistory):
                 assert after.vlans.get(number) == vlan, f"VLAN {number} was renamed or replaced without approval."
         self._check_repeated_numbers(before, after)
         self._check_cables(before, after)
-        is_faulty = self.campus.reused_number or any(switch.faults for switch in self.switches)
+        has_faulty_switch = any(switch.faults for switch in self.switches)
+        is_faulty = self.campus.reused_number or self.campus.cable_typo or has_faulty_switch
         if not (is_faulty or self.has_rejection or await self._list_waiting()):
             self._check_campus_arrival(after)
 
@@ -305,6 +335,10 @@ class CampusHistory(FolderHistory):
             for cable in wanted:
                 is_same = old.label == cable.label or (len(old.port_ids) == 2 and old.port_ids == cable.port_ids)
                 assert not is_same, f"{old} was deleted although it has a row."
+        for node_id in before.cables.keys() & after.cables.keys():
+            old = before.cables[node_id]
+            if len(old.port_ids) == 2 and old in wanted:
+                assert after.cables[node_id] == old, f"{old} was changed although its row has at most a typo."
 
     def _check_campus_arrival(self, snapshot: _Snapshot) -> None:
         self.situations["settled"] += 1

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any
@@ -50,12 +51,14 @@ async def test_sites_vlans_and_cables_keep_their_ids(
     approver = await create_token(context, "grace", Role.APPROVER)
     history = CampusHistory(context, cli, mapping, seed, SecretStr(approver.text), prunes=seed % 5 > 0)
     chance_of_approval = 1 if seed % 2 else 0.6
+    typos = random.Random(seed)
     await history.sync()
     for _ in range(3):
         if history.random.random() < 0.4 and history.rename_site():
             await history.sync()
         for _ in range(history.random.randint(1, 4)):
             history.edit()
+        history.mistype_cable(typos)
         await history.sync()
         while history.random.random() < 0.7 and await history.decide(chance_of_approval):
             pass

@@ -58,6 +58,7 @@ def list_mapped_kinds(trial: Trial) -> list[str]:
         ("export", "switch1,port1,switch2,port2", True),
         ("export", "hostname,local_interface,neighbor,neighbor_interface", True),
         ("export", "Node Type,Node,Node Interface,Peer Type,Peer Node,Peer Interface,Node Interface Enabled", True),
+        ("export", "Switch,Port,Connected To,Remote Port", True),
         ("fabric links", "Leaf,Leaf Port,Spine,Spine Port", True),
         ("export", "Leaf,Leaf Port,Spine,Spine Port", False),
         ("export", "Device A,Port A,Device B", False),
@@ -158,6 +159,17 @@ def library(cli: CommandLine) -> Iterator[CommandLine]:
         yield replace(cli, sandbox=sandbox, branch="main")
 
 
+def read_cables(library: CommandLine) -> dict[str, tuple[str, set[str]]]:
+    """Return the id and the ports of each cable, by its label."""
+    nodes = library.sandbox.store.branches["main"].nodes
+    cables = {}
+    for node in nodes.values():
+        if ends := node.kind.ends.get("connected_endpoints"):
+            ports = {nodes[port_id].values["name"] for port_id in node.peer_ids(ends.slot)}
+            cables[node.values["label"]] = (node.id, ports)
+    return cables
+
+
 def test_edits_of_a_sheet_keep_the_cables_that_they_should(library: CommandLine) -> None:
     folder = library.folder / "inventory"
     folder.mkdir()
@@ -168,51 +180,51 @@ def test_edits_of_a_sheet_keep_the_cables_that_they_should(library: CommandLine)
         (folder / "cables.csv").write_text(HEADINGS + rows)
         return library.sync("--prune", "--continue-on-error", code=code)
 
-    def read_cables() -> dict[str, tuple[str, set[str]]]:
-        """Return the id and the ports of each cable, by its label."""
-        nodes = library.sandbox.store.branches["main"].nodes
-        cables = {}
-        for node in nodes.values():
-            if ends := node.kind.ends.get("connected_endpoints"):
-                ports = {nodes[port_id].values["name"] for port_id in node.peer_ids(ends.slot)}
-                cables[node.values["label"]] = (node.id, ports)
-        return cables
-
     (folder / "cables.csv").write_text(HEADINGS + "7,sw1,0,sw2,1\n")
     library.expect(0, "init", "inventory", "--name", "patching")
     sync("7,sw1,0,sw2,1\n,sw1,2,sw2,33\n")
-    assert list(read_cables()) == ["7"]  # With one end, the other cable would block its own correction.
+    assert list(read_cables(library)) == ["7"]  # With one end, the other cable would block its own correction.
     sync("7,sw1,0,sw2,1\n,sw1,2,sw2,3\n")
-    first = read_cables()
+    first = read_cables(library)
     assert first["sw1:2 <-> sw2:3"][1] == {"2", "3"}
 
     for harmless in ("7,sw2,1,sw1,0\n,sw2,3,sw1,2\n", "7,sw1,0,sw1,0\n,sw1,2,,\n", "7,sw1,0,TBD,TBD\n,sw1,2,sw2,33\n"):
         sync(harmless)
-        assert read_cables() == first
+        assert read_cables(library) == first
 
     sync("7,sw1,0,sw2,1\n7,sw1,2,sw2,3\n")  # The second cable gets a label that is already in use.
-    assert read_cables() == first
+    assert read_cables(library) == first
+
+    sync("7,sw1,0,sw2,1\n,sw1,2,sw2,1\n")  # The second cable gets a port that is already in use.
+    assert read_cables(library) == first
 
     sync("7,sw1,0,sw2,3\n,sw1,2,sw2,1\n")  # The two cables exchange their ports on sw2.
-    patched = read_cables()
+    patched = read_cables(library)
     assert patched.keys() == {"7", "sw1:2 <-> sw2:1"}
     assert patched["7"] == (first["7"][0], {"0", "3"})
 
     request = sync("7,sw1,0,sw2,3\nC2,sw1,2,sw2,1\n", code=7)
     library.expect(0, "approve", request["held_run"]["run_id"], "--reason", "Labelled.")
-    assert read_cables() == {"7": patched["7"], "C2": patched["sw1:2 <-> sw2:1"]}
+    assert read_cables(library) == {"7": patched["7"], "C2": patched["sw1:2 <-> sw2:1"]}
 
 
-def test_labelled_cable_waits_if_its_far_device_is_cleared_beside_unused_ports(library: CommandLine) -> None:
+def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: CommandLine) -> None:
     folder = library.folder / "inventory"
     folder.mkdir()
     (folder / "devices.csv").write_text(DEVICES)
     (folder / "ports.csv").write_text(PORTS)
-    others = "8,sw1,1,sw2,1\n9,sw1,2,sw2,2\n,sw1,3,,\n"
-    (folder / "cables.csv").write_text(HEADINGS + "7,sw1,0,sw2,0\n" + others)
+    others = "8,sw1,1,sw2,1\n9,sw1,2,sw2,2\n,sw1,3,,\n"  # The last row is an unused port.
+    (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,sw2,0\n" + others)
     library.expect(0, "init", "inventory", "--name", "patching")
     library.sync("--prune")
+    first = read_cables(library)
 
-    (folder / "cables.csv").write_text(HEADINGS + "7,sw1,0,,0\n" + others)
-    request = library.sync("--prune", code=7)
-    assert request["held_run"]["planned_changes"]["delete"] == 1
+    for mistake in (",sw1,0,,0\n", ",sw1,0,TBD,0\n", ",sw1,0,sw2,\n"):
+        (folder / "cables.csv").write_text(HEADINGS + mistake + others)
+        result = library.sync("--prune", "--continue-on-error")
+        assert "cables row 2" in json.dumps(result)
+        assert read_cables(library) == first
+
+    (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,,\n" + others)
+    library.sync("--prune")
+    assert read_cables(library).keys() == {"8", "9"}

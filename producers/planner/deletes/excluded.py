@@ -13,7 +13,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from ledger.infrahub.composition import Composition
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -38,7 +37,7 @@ def resolve_exclusions(context: PlanningContext, index: PeerIndex, matches: Matc
     # A marker such as TBD is no evidence that an object is gone.
     kept_nodes = _find_nodes(context, index, matches, (row for row in exclusions if row.filter.keeps_object))
     matches = replace(matches, protected=matches.protected | kept_nodes)
-    excluded_rows = exclusions.list_families() + _list_cables_with_blanks(context)
+    excluded_rows = exclusions.list_families()
     linking_rows = [row for row in matches.rows if row.excluded_peers]
     if not excluded_rows and not linking_rows:
         return matches
@@ -58,25 +57,6 @@ def resolve_exclusions(context: PlanningContext, index: PeerIndex, matches: Matc
         excluded_links=resolver.unlinks,
         holds=matches.holds.merge(StageHolds(deletes=dict.fromkeys(node_ids, _EXCLUDED))),
     )
-
-
-def _list_cables_with_blanks(context: PlanningContext) -> list[ExcludedRow]:
-    """Return the rows of cables that a filter excludes only because a cell is blank. Their deletes wait for a person.
-
-    Such a filter leaves out the unused ports of a patch list. If the row still has a cable's label, the cell may have
-    been cleared by mistake, and the approval rules often exempt cables.
-    """
-    composition = Composition(context.schema)
-    cable_entries = set()
-    for entry in context.mapping.entries:
-        links = [field.name for field in entry.fields if field.relationship is not None]
-        if not entry.update_only and any(composition.has_cable_ends(entry.kind, name) for name in links):
-            cable_entries.add(entry.index)
-    rows = []
-    for row in context.sync.exclusions or ():
-        if row.entry.index in cable_entries and row.filter.condition.operation == "is_not_empty":
-            rows.append(row)
-    return rows
 
 
 def protect_waiting_nodes(context: PlanningContext, index: PeerIndex, matches: Matches, problems: Problems) -> Matches:

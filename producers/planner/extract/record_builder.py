@@ -45,7 +45,13 @@ from producers.config.paths import (
     split_path,
 )
 from producers.config.secret_names import find_secret_key
-from producers.config.transforms import ROW_VARIABLE, CompiledTransform, apply_transforms, omit_unknown_results
+from producers.config.transforms import (
+    ROW_VARIABLE,
+    ROW_VARIABLES,
+    CompiledTransform,
+    apply_transforms,
+    omit_unknown_results,
+)
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter, convert_value, find_unknown_cells
 from producers.planner.extract.exclusions import list_key_fields
@@ -64,6 +70,9 @@ from producers.planner.extract.references import (
 )
 from producers.planner.extract.rows import SourceRow, read_row_id
 from producers.sources.object_types import parse_type_name, parse_url_type
+
+_CELLS_PER_CABLE = 4
+"""A sheet names a device and a port for each of a cable's two ends."""
 
 
 class MappedRow(NamedTuple):
@@ -112,6 +121,7 @@ class RecordBuilder:
                 # Excluding a host that did not answer would drop its ports. A record without values matches nothing.
                 return MappedRow(record)
             if failed is not None:
+                self._refuse_half_filled_end(failed, columns, unknown)
                 self._extract_key(row, record)
                 return MappedRow(record, excluded_by=failed)
             # Transforms work on a copy, so other entries of this endpoint see the original row.
@@ -126,6 +136,27 @@ class RecordBuilder:
         known = omit_unknown_results(transforms, columns, transformed)
         present_fields = self._extract_fields(row, known, unknown, record)
         return MappedRow(record, None, transformed, present_fields)
+
+    def _refuse_half_filled_end(
+        self, failed: FailedFilter, columns: Mapping[str, Any], unknown: Set[ColumnPath]
+    ) -> None:
+        """Raise ``InvalidRowError`` if a cable's row would be excluded because only one cell of an end is blank.
+
+        A patch list often includes unused ports, which the filter ``Device B is_not_empty`` leaves out. If such a row
+        still has its ``Port B``, the device was probably cleared by mistake. Excluding the row would delete the cable.
+        """
+        if failed.condition.operation != "is_not_empty":
+            return
+        for name in self._cable_ends:
+            input_paths = self._entry.get_field(name).input_paths
+            paths = [path for path in input_paths if path[0] not in ROW_VARIABLES]  # ``row['Port B']`` is listed twice.
+            blank_paths = [path for path in paths if path in unknown or is_blank(find_value(columns, path, None))]
+            if len(paths) == _CELLS_PER_CABLE and blank_paths == [failed.condition.path]:
+                column = escape_text(".".join(failed.condition.path))
+                raise InvalidRowError(
+                    f"The row names a port at both ends of the cable, but {column} has no value.",
+                    next_action=f"fill in {column}, or clear both cells of that end if the cable is gone",
+                )
 
     def _require_one_meaning_of_row(self, row: SourceRow) -> None:
         """Refuse the plan if ``row`` means a column in some rows, such as a rack's row, and the whole row in others."""

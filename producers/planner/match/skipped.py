@@ -79,8 +79,8 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     the parts of the row's identity that are valid. If a part is invalid, that includes a node which an earlier pass has
     released. Otherwise matching has decided that the row is another object, which may be waiting for that node to go.
 
-    The result also includes the parts of each node whose identity agrees, the nodes of missing nested lists, and the
-    nodes that a skipped row appears to rename.
+    The result also includes the parts of each node whose identity agrees, the nodes of missing nested lists, the nodes
+    that a skipped row appears to rename, and the cables on the ports that a skipped row names.
     """
     reserved = find_reserved_nodes(context, matches.rows, matches.unidentified, problems)
     node_ids = {node_id for node_id in reserved if matches.get_row(node_id) is None}
@@ -102,7 +102,35 @@ def find_skipped_nodes(context: PlanningContext, matches: Matches, problems: Pro
     for node_id in context.claims.own | context.claims.dropped:
         if matches.get_row(node_id) is None and partial_identities.fits_claim(node_id):
             fitting_ids.add(node_id)
+    node_ids |= _find_cables_on_named_ports(context, matches, problems)
     return node_ids | _include_unmatched_parts(context, matches, fitting_ids)
+
+
+def _find_cables_on_named_ports(context: PlanningContext, matches: Matches, problems: Problems) -> set[str]:
+    """Return the cables without a row that occupy a port which a faulty row of a cable names.
+
+    A typo in a label, or in an end that the cable is named after, changes the key of the row. The row may still
+    describe the cable on its ports. A row with an id needs no such guess.
+    """
+    has_cable_ends = cache(Composition(context.schema).has_cable_ends)
+    port_ids: set[str] = set()
+    for row in matches.rows:
+        if not problems.is_skipped(row.record) or problems.find_disposition(row.record) != "problem":
+            continue
+        if context.sync.track_renames and row.record.row_id is not None:
+            continue
+        for name, ports in row.peers.items():
+            if has_cable_ends(row.kind, name):
+                port_ids.update(matches.get_ids(ports))
+    if not port_ids:
+        return set()
+
+    cable_ids = set()
+    for node in matches.unmatched:
+        for name, port in node.iter_links():
+            if port.id in port_ids and has_cable_ends(node.kind, name):
+                cable_ids.add(node.id)
+    return cable_ids
 
 
 def _include_unmatched_parts(context: PlanningContext, matches: Matches, node_ids: Set[str]) -> set[str]:
