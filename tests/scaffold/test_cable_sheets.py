@@ -228,3 +228,22 @@ def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: C
     (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,,\n" + others)
     library.sync("--prune")
     assert read_cables(library).keys() == {"8", "9"}
+
+
+def test_cable_that_is_repatched_to_a_filtered_device_is_removed(library: CommandLine) -> None:
+    folder = library.folder / "inventory"
+    folder.mkdir()
+    (folder / "devices.csv").write_text(DEVICES + "lab1,Oslo\n")
+    (folder / "ports.csv").write_text(PORTS + "lab1,0\n")
+    others = "8,sw1,1,sw2,1\n9,sw1,2,sw2,2\n"
+    (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,sw2,0\n" + others)
+    library.expect(0, "init", "inventory", "--name", "patching")
+    config = yaml.safe_load((library.folder / "config.yml").read_text())
+    (devices,) = [entry for entry in config["schema_mapping"] if entry["name"] == "DcimDevice"]
+    devices["filters"] = [{"field": "name", "operation": "!=", "value": "lab1"}]
+    (library.folder / "config.yml").write_text(yaml.safe_dump(config))
+    library.sync("--prune")
+
+    (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,lab1,0\n" + others)
+    library.sync("--prune")
+    assert read_cables(library).keys() == {"8", "9"}
