@@ -2,6 +2,8 @@
 
 An option that several commands describe in the same words is explained once, under "Shared options". If a name has
 several descriptions, as ``--url`` does, only the most common one is shared, so that a name there has one meaning.
+
+Hidden commands are left out, because every command on this page is a stable interface.
 """
 
 from __future__ import annotations
@@ -87,7 +89,7 @@ def _collect_sections(command: Command, path: str) -> Iterator[Section]:
     if isinstance(command, TyperGroup):
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)
-            if subcommand is not None:
+            if subcommand is not None and not subcommand.hidden:
                 yield from _collect_sections(subcommand, f"{path} {name}")
 
 

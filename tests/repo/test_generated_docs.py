@@ -38,6 +38,8 @@ def walk_commands(command: Command, path: str) -> Iterator[tuple[str, Command]]:
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)
             assert subcommand is not None
+            if subcommand.hidden:
+                continue
             yield f"{path} {name}", subcommand
             yield from walk_commands(subcommand, f"{path} {name}")
 
