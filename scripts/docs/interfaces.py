@@ -2,7 +2,10 @@
 
     column ledger.run.actor
     command sync --prune
+    json run approved_by
+    mapping schema_mapping.fields.reference
     route GET /api/v1/runs ?source
+    source csv delimiter
 
 ``make docs`` adds new names to the snapshot, but never removes one. A test fails if a name in the snapshot no longer
 exists. To remove an interface in a major version, delete its line by hand.
@@ -12,17 +15,23 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator
+from pkgutil import resolve_name
 from typing import Any, get_args
 
 from pydantic import AliasChoices, BaseModel
 
 from ledger.app.settings import Settings
 from ledger.web.parameters import CLI_ONLY
-from scripts.docs import cli, errors, metrics, openapi
+from producers.config.model import FilterOperation, SyncConfiguration
+from producers.sources import BUILT_IN_SOURCES
+from scripts.docs import cli, errors, metrics, openapi, output_keys
 from scripts.paths import ROOT
 
 PAGE = ROOT / "tests/data/stable-interfaces.txt"
 _SQL_PAGE = ROOT / "docs/reference/sql.md"
+_SOURCES_PAGE = ROOT / "docs/reference/sources.md"
+_EXPERIMENTAL_SOURCES = {"genericrestapi", "peeringmanager"}
+_OAUTH2_SETTINGS = {"audience", "client_id", "client_secret", "scope", "token_url"}
 _QUOTED_NAME = re.compile(r"`(\w+)`")
 _OPTION = re.compile(r"(?<![\w-])--?[a-z][\w-]*")
 
@@ -33,9 +42,13 @@ def collect_interfaces() -> set[str]:
         "column": _list_columns(),
         "command": _list_commands(),
         "error": errors.list_codes(),
+        "filter": get_args(FilterOperation),
+        "json": output_keys.list_keys(),
+        "mapping": _list_keys(SyncConfiguration),
         "metric": _list_metrics(),
         "route": _list_routes(),
-        "setting": _list_settings(Settings),
+        "setting": _list_keys(Settings),
+        "source": _list_sources(),
     }
     return {f"{category} {name}" for category, names in names_by_category.items() for name in names}
 
@@ -108,10 +121,24 @@ def _list_routes() -> Iterator[str]:
                     yield f"{route} ?{parameter['name']}"
 
 
-def _list_settings(annotation: Any) -> Iterator[str]:
+def _list_sources() -> Iterator[str]:
+    """Yield the sources and their documented settings, except those that are experimental."""
+    sections = _split_sections(_SOURCES_PAGE.read_text(encoding="utf-8"))
+    del sections["Other APIs"]  # It has the settings that only ``genericrestapi`` needs.
+    documented = set(re.findall(r"`(\w+)[`:]", "".join(sections.values()))) - _OAUTH2_SETTINGS
+
+    for name, location in BUILT_IN_SOURCES.items():
+        if name in _EXPERIMENTAL_SOURCES:
+            continue
+        yield name
+        settings = resolve_name(f"producers.sources.{location}").KNOWN_SETTINGS
+        yield from (f"{name} {setting}" for setting in settings & documented)
+
+
+def _list_keys(annotation: Any) -> Iterator[str]:
     """Yield the dotted keys of all models in a type, such as ``tuple[SyncSettings, ...]``, with their aliases."""
     for argument in get_args(annotation):
-        yield from _list_settings(argument)
+        yield from _list_keys(argument)
     if not isinstance(annotation, type) or not issubclass(annotation, BaseModel):
         return
     for name, field in annotation.model_fields.items():
@@ -120,4 +147,4 @@ def _list_settings(annotation: Any) -> Iterator[str]:
             keys = [str(choice) for choice in field.validation_alias.choices]
         for key in keys:
             yield key
-            yield from (f"{key}.{nested_key}" for nested_key in _list_settings(field.annotation))
+            yield from (f"{key}.{nested_key}" for nested_key in _list_keys(field.annotation))
