@@ -1,7 +1,7 @@
 """Record the formats of a release: ``python -m tests.formats.record VERSION``.
 
-The command line works through a scenario with every kind of event, against a sandbox. These files are then saved in
-``tests/data/formats/VERSION``::
+The command line works through a scenario with every kind of event, against a sandbox. These files are then packed
+into ``tests/data/formats/VERSION.tar.xz``::
 
     ledger.sql         the rows of the database
     migrations.json    the SHA-256 of each migration that the database had
@@ -24,8 +24,8 @@ from unittest import mock
 
 from ledger.core.exit_codes import ExitCode
 from ledger.database.connections import load_migrations
-from scripts.paths import ROOT
 from scripts.servers.sandbox import FaultAnswer, FaultRule
+from tests.formats.archives import get_archive, pack
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
 from tests.support.ledgers.backups import Backup
 from tests.support.ledgers.store import connection_to
@@ -35,8 +35,6 @@ from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.postgres import PostgresServer, get_binaries
 from tests.support.servers.rest_source import serve_rows
 from tests.support.servers.sandbox import RunningSandbox
-
-RELEASES = ROOT / "tests/data/formats"
 
 _ATTRIBUTES = [
     attribute("name", id="1", optional=False, unique=True),
@@ -351,7 +349,7 @@ def save_database(server: PostgresServer, dsn: str, folder: Path) -> None:
 
 
 def record(folder: Path) -> None:
-    """Play the scenario, and save its files in a new folder."""
+    """Play the scenario, and save its files in an empty folder."""
     server = PostgresServer.start(durable=True)
     dsns = server.get_dsns(server.create_ledger())
     variables = {"APPLY_LEDGER_DSN": dsns["writer"], "APPLY_LEDGER_ADMIN_DSN": dsns["admin"], "LOGNAME": "ada"}
@@ -383,7 +381,9 @@ def record(folder: Path) -> None:
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description="Record a ledger, an export, a checkpoint and a plan of a release.")
     parser.add_argument("version", help="the version that is about to be released")
-    release = RELEASES / parser.parse_args().version
-    if release.exists():
-        parser.error(f"{release} exists. If that version is not released yet, delete the folder first.")
-    record(release)
+    archive = get_archive(parser.parse_args().version)
+    if archive.exists():
+        parser.error(f"{archive} exists. If that version is not released yet, delete the archive first.")
+    with tempfile.TemporaryDirectory() as recording:
+        record(Path(recording))
+        pack(Path(recording), archive)

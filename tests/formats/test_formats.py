@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import tomllib
 from pathlib import Path
@@ -22,10 +23,26 @@ from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
 from ledger.plan.read import load_plan_artifact, require_applicable
 from ledger.plan.verify import verify_plan
 from ledger.store.ledger import Ledger
-from tests.formats.record import RELEASES, summarise_projections
+from tests.formats.archives import get_archive, list_versions, pack, unpack
+from tests.formats.record import summarise_projections
 from tests.support.ledgers.store import connection_to
 
-each_release = pytest.mark.parametrize("release", sorted(RELEASES.iterdir()), ids=lambda folder: folder.name)
+each_release = pytest.mark.parametrize("release", list_versions(), indirect=True)
+
+
+@pytest.fixture(scope="session")
+def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """A folder in which each archive is unpacked under the name of its version. Tests must not change it."""
+    folder = tmp_path_factory.mktemp("releases")
+    for version in list_versions():
+        unpack(get_archive(version), folder / version)
+    return folder
+
+
+@pytest.fixture
+def release(releases: Path, request: pytest.FixtureRequest) -> Path:
+    """The files of the version that is given as the parameter."""
+    return releases / str(request.param)
 
 
 def read_checksums(release: Path) -> dict[str, str]:
@@ -53,6 +70,22 @@ async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
         await connection.execute((release / "ledger.sql").read_text(encoding="utf-8"))
 
 
+def test_archive_depends_only_on_the_names_and_bytes_of_its_files(tmp_path: Path) -> None:
+    files = {"ledger.sql": b"\r\n\xff", "export/empty": b"", "export/manifest.json": b"{}"}
+    for folder, names, mode in (("first", list(files), 0o644), ("second", list(reversed(files)), 0o700)):
+        (tmp_path / folder / "export").mkdir(parents=True)
+        for name in names:
+            path = tmp_path / folder / name
+            path.write_bytes(files[name])
+            path.chmod(mode)
+            os.utime(path, (mode, mode))
+        pack(tmp_path / folder, tmp_path / f"{folder}.tar.xz")
+
+    assert (tmp_path / "first.tar.xz").read_bytes() == (tmp_path / "second.tar.xz").read_bytes()
+    unpack(tmp_path / "first.tar.xz", tmp_path / "unpacked")
+    assert {name: (tmp_path / "unpacked" / name).read_bytes() for name in files} == files
+
+
 @each_release
 def test_recording_has_every_kind_of_event_of_its_release(release: Path) -> None:
     recorded: set[str] = set()
@@ -67,7 +100,7 @@ def test_recording_has_every_kind_of_event_of_its_release(release: Path) -> None
 def test_released_kinds_have_a_recording() -> None:
     pyproject = Path(__file__).parents[2] / "pyproject.toml"
     version = tomllib.loads(pyproject.read_text(encoding="utf-8"))["project"]["version"]
-    latest_recording = max((release.name for release in RELEASES.iterdir()), key=Version)
+    latest_recording = list_versions()[-1]
     assert select_kinds(version) <= select_kinds(latest_recording), (
         f"Add the new kinds to tests/formats/record.py, and run `python -m tests.formats.record {version}`."
     )
@@ -124,8 +157,8 @@ async def test_ledger_migrates_verifies_and_rebuilds(release: Path, empty_dsn: s
 
 
 @pytest.mark.slow
-async def test_migrated_ledger_has_its_last_writes_as_baselines(empty_dsn: str, tmp_path: Path) -> None:
-    await restore_ledger(RELEASES / "0.3.0", empty_dsn, tmp_path)
+async def test_migrated_ledger_has_its_last_writes_as_baselines(releases: Path, empty_dsn: str, tmp_path: Path) -> None:
+    await restore_ledger(releases / "0.3.0", empty_dsn, tmp_path)
 
     await migrate(empty_dsn)
 

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import lzma
-import shutil
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -30,7 +29,7 @@ from ledger.plan.report import UnmappedColumn, UnmappedValues
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import PassSummary, SyncTarget
 from scripts.paths import ROOT
-from tests.formats.record import RELEASES
+from tests.formats.archives import get_archive, unpack
 from tests.formats.test_formats import restore_ledger
 from tests.support.servers.webhook import Webhook
 
@@ -40,9 +39,8 @@ URL = "http://127.0.0.1:40799"
 @pytest.fixture
 async def ledger(empty_dsn: str, tmp_path: Path) -> AsyncIterator[Ledger]:
     release, scratch = tmp_path / "release", tmp_path / "migrations"
-    release.mkdir()
     scratch.mkdir()
-    shutil.copy(RELEASES / "0.8.0/migrations.json", release)
+    unpack(get_archive("0.8.0"), release)  # For its list of migrations. The rows are replaced.
     (release / "ledger.sql").write_bytes(lzma.decompress((ROOT / "tests/data/outbox-0.8.0/ledger.sql.xz").read_bytes()))
     await restore_ledger(release, empty_dsn, scratch)
     await migrate(empty_dsn)
