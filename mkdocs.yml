@@ -72,6 +72,7 @@ nav:
   - Guides for production:
       - how-to/deployment.md
       - how-to/upgrading.md
+      - how-to/upgrading-old-versions.md
       - how-to/backup.md
       - how-to/change-feed.md
   - In depth:

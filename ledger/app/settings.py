@@ -718,7 +718,7 @@ def _build_artifact_store_error(setting: str) -> ConfigurationError:
     return ConfigurationError(
         f"The setting {setting} no longer exists, because every commit uploads its plan to the ledger's database.",
         next_action="remove it, and copy any plans that wait in S3 to the workers' cache_dir; "
-        "docs/how-to/upgrading.md has the steps",
+        "docs/how-to/upgrading-old-versions.md has the steps",
     )
 
 
