@@ -57,11 +57,11 @@ test: $(TOOLS) ## run the quick tests and main scenarios, or all in a folder or 
 	@rm -rf $(STATE)
 	@$(RUN) $(PYTEST) -m "$(if $(NAMES_A_PATH),$(PYTHON_ONLY),$(QUICK))" $(PYTEST_ARGS)
 
-# These tests often wait for a lease, a poll or another process. A third worker keeps two cores busy.
-test-slow: $(TOOLS) ## run the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests that CI adds
+test-slow: WORKERS = $$($(BIN)/python -m scripts.count_workers)
+test-slow: $(TOOLS) ## run the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests that CI adds (WORKERS=N)
 	@rm -rf $(STATE)
 	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy nginx compose
-	@$(RUN) $(PYTEST) --numprocesses 3 -m "not ($(QUICK) or $(LIVE) or weekly)" $(PYTEST_ARGS)
+	@$(RUN) $(PYTEST) --numprocesses $(WORKERS) -m "not ($(QUICK) or $(LIVE) or weekly)" $(PYTEST_ARGS)
 
 test-full: $(TOOLS) ## run the quick, slow and weekly tests, and measure coverage
 	@rm -rf $(STATE)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts.count_workers import count_workers
 from scripts.paths import ROOT
 
 SAMPLE = """
@@ -51,3 +52,10 @@ def test_quick_stage_leaves_out_or_fails_a_test_with_slow_needs(tmp_path: Path) 
     assert "test_child_in_body FAILED" in result.stdout
     assert "test_child_in_fixture ERROR" in result.stdout
     assert "needs a child process" in result.stdout
+
+
+@pytest.mark.parametrize(
+    ("cores", "gibibytes", "workers"), [(1, 4, 3), (2, 4, 3), (2, 64, 3), (4, 16, 6), (16, 16, 8), (64, 256, 12)]
+)
+def test_slow_stage_uses_the_cores_that_the_memory_allows(cores: int, gibibytes: int, workers: int) -> None:
+    assert count_workers(cores, gibibytes * 1024**3) == workers
