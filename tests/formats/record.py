@@ -298,6 +298,56 @@ def retire_devices(cli: CommandLine) -> None:
         cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "retired")
 
 
+def retire_device_with_kept_port(cli: CommandLine) -> None:
+    """Keep a port, and then approve the delete of its device. That request's hold has ``kept_by``."""
+
+    def sync(code: int, *, devices: str, ports: str) -> None:
+        tables = {
+            "devices": [{"id": name, "name": f"access-{name}"} for name in devices],
+            "dcim.interfaces": [{"id": name, "name": "uplink", "device": {"id": name}} for name in ports],
+        }
+        mapping = [entry("LabDevice", "devices", ["name"], mapped("name")), _PORT_ENTRY]
+        write_config(cli.folder, tables, mapping, name="access", destination=_DESTINATION)
+        cli.expect(code, "sync", "--config-file", "access.yml", "--prune", "--yes")
+
+    sync(ExitCode.DONE, devices="abcd", ports="abcd")
+    sync(ExitCode.APPROVAL_MISSING, devices="abcd", ports="bcd")
+    cli.expect(ExitCode.DONE, "reject", find_waiting_run(cli), "--reason", "still patched")
+    sync(ExitCode.APPROVAL_MISSING, devices="bcd", ports="bcd")
+    cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "retired with its port")
+
+
+def keep_device_during_swap(cli: CommandLine) -> None:
+    """Swap two names and drop a row. The request has ``spares_renames``, so the swap outlasts its rejection."""
+
+    def sync(code: int, names: str) -> None:
+        rows = [{"id": row_id, "name": f"core-{name}"} for row_id, name in enumerate(names, start=1)]
+        mapping = [entry("LabDevice", "cores", ["name"], mapped("name"))]
+        write_config(cli.folder, {"cores": rows}, mapping, name="cores", destination=_DESTINATION, track_renames=True)
+        cli.expect(code, "sync", "--config-file", "cores.yml", "--prune", "--yes")
+
+    sync(ExitCode.DONE, "abcdef")
+    sync(ExitCode.APPROVAL_MISSING, "bacde")
+    cli.expect(ExitCode.DONE, "reject", find_waiting_run(cli), "--reason", "still racked")
+    cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "the labels were swapped")
+
+
+def correct_link_on_both_sides(cli: CommandLine) -> None:
+    """Give a tag another parent in Infrahub and in its source. The history derives a found link from the claims."""
+
+    def sync(parent: str) -> None:
+        rows = [{"id": name, "name": name, "parent": None} for name in ("east", "west")]
+        rows.append({"id": "moved", "name": "moved", "parent": parent})
+        mapping = [entry("LabTag", "zones", ["name"], mapped("name"), mapped("parent", reference="LabTag"))]
+        write_config(cli.folder, {"zones": rows}, mapping, name="zones", destination=_DESTINATION)
+        cli.expect(ExitCode.DONE, "sync", "--config-file", "zones.yml", "--yes")
+
+    sync("east")
+    node_ids = {node.values["name"]: node.id for node in cli.sandbox.store.default_branch.nodes.values()}
+    cli.sandbox.store.update(node_ids["moved"], {"parent": node_ids["west"]})
+    sync("west")
+
+
 def approve_suspected_rename(cli: CommandLine) -> None:
     """Change the case of a name in a sheet without ids, and approve the rename."""
 
@@ -368,6 +418,9 @@ def record(folder: Path) -> None:
         share_device(cli)
         decide_on_deletes(cli)
         retire_devices(cli)
+        retire_device_with_kept_port(cli)
+        keep_device_during_swap(cli)
+        correct_link_on_both_sides(cli)
         approve_suspected_rename(cli)
         deliver_proposals(cli)
         lose_events(cli, dsns["admin"])

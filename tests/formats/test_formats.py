@@ -13,12 +13,13 @@ from packaging.version import Version
 
 from ledger.audit.checkpoint import read_checkpoint
 from ledger.audit.export import EVENTS_FILE, open_export, verify_export
+from ledger.audit.history import list_histories
 from ledger.audit.keys import load_public_key
 from ledger.audit.projections import verify_projections
 from ledger.audit.verify import verify_binding
 from ledger.database.connections import get_sql_dir, load_migrations
 from ledger.database.migrate import migrate
-from ledger.events.catalog import EVENT_KINDS
+from ledger.events.catalog import EVENT_KINDS, ApprovalRequested
 from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
 from ledger.plan.read import load_plan_artifact, require_applicable
 from ledger.plan.verify import verify_plan
@@ -169,6 +170,29 @@ async def test_migrated_ledger_has_its_last_writes_as_baselines(releases: Path, 
     # One tag was written on a merged branch. Its namesake was released, so no claim has its values.
     assert descriptions == [("a", "merged"), ("a", "stopped"), *((name, "plain") for name in "bcdexy")]
     assert not any(baseline.list_peers() for baseline in baselines)  # All links were removed again.
+
+
+@pytest.mark.parametrize("release", ["1.0.0rc2"], indirect=True)
+async def test_recorded_keeps_swaps_and_found_links_are_understood(
+    release: Path, empty_dsn: str, tmp_path: Path
+) -> None:
+    await restore_ledger(release, empty_dsn, tmp_path)
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.ownership.wait_until_current(1)
+        nodes = await ledger.history.list_nodes([1], await ledger.history.list_written_node_ids(1))
+        histories = {history.node.name: history for history in await list_histories(ledger, 1, nodes)}
+    assert [keep.decision.reason for keep in histories["core-f"].keeps] == ["still racked"]
+    assert [(found.field, found.peer_ids) for found in histories["moved"].found] == [
+        ("parent", [histories["west"].node.node_id])
+    ]
+
+    events = [json.loads(line) for line in (release / "export" / EVENTS_FILE).read_bytes().splitlines()]
+    bodies = [event["body"] for event in events if event["kind"] == "approval.requested"]
+    requests = [ApprovalRequested.model_validate_json(json.dumps(body)) for body in bodies]
+    assert [request.source for request in requests if request.spares_renames] == ["cores"]
+    assert [hold.kept_by for request in requests for hold in request.holds if hold.kept_by] == ["grace"]
 
 
 @each_release
