@@ -1157,7 +1157,7 @@ MUTANTS = (
     ),
     Mutant(
         "ledger.sync hides a failed pass",
-        "sql/migrations/0034_sync_view.sql",
+        "sql/migrations/0036_stale_plans.sql",
         "if v_pass.error_since is not null and v_pass.last_error_at > v_recovered_at then",
         "if false then",
         "tests/sql/test_sync_view.py::test_runs_that_have_not_read_the_source_do_not_end_its_outage",

@@ -2615,7 +2615,8 @@ $$;
 --   10:11  that run fails                    failing_since 10:05, with the error of the run
 --   10:15  the next pass commits a plan      last_success 10:15 and not failing, once its run is applied
 --
--- A run that was made with --only says nothing about the whole sync.
+-- A run that was made with --only says nothing about the whole sync. Neither does a stale plan, until the pass that
+-- committed it has ended, because the pass plans again by itself.
 create function ledger.assess_sync(
     p_source text, p_url text, p_branch text, p_recent jsonb,
     out last_success timestamptz, out failing_since timestamptz, out error_code text, out error text)
@@ -2624,6 +2625,7 @@ declare
     v_binding_id bigint := (select id from ledger.binding where (url, branch) = (p_url, p_branch));
     v_pass ledger.last_pass;
     v_idle_at timestamptz;
+    v_pass_ended_at timestamptz;
     v_completed_at timestamptz;
     v_recovered_at timestamptz;
     v_is_paused boolean;
@@ -2650,10 +2652,24 @@ begin
         error := v_pass.last_error;
     end if;
 
+    -- A pass records its problems when it ends.
+    begin
+        v_pass_ended_at := v_pass.summary ->> 'problems_at';
+    exception when data_exception then  -- One damaged summary must not break the list of syncs.
+        v_pass_ended_at := 'infinity';
+    end;
+
     -- The latest run that has a result decides, and so does the one with the held changes, which can be older.
     select * into v_run
     from ((select * from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)
            where state not in ('open', 'superseded') and not is_partial and committed_at >= v_completed_at
+             -- Leave out the stale plans of a pass that has not ended. Every pass records that it has committed a
+             -- plan. The scheduler's plans are recognised at once, even if the writer refuses them before that record.
+             and (state = 'refused' and details -> 'approval' = 'null'
+                  and details #>> '{ending,body,findings,0,code}' in ('StalePlanError', 'OwnershipConflictError')
+                  and committed_at > coalesce(v_pass_ended_at, '-infinity')
+                  and (committed_at < v_pass.checked_at
+                       or details -> 'commit' @> '{"actor": "scheduler", "proof": "database_login"}')) is not true
            order by committed_at desc limit 1)
           union all
           select * from ledger.list_runs_of_sync(v_binding_id, p_source, p_recent)

@@ -489,6 +489,11 @@ class Run(View):
         return self.state.is_resumable
 
     @property
+    def is_stale(self) -> bool:
+        """Whether the plan was refused as out of date, before anybody was asked to approve it."""
+        return self.state is RunState.REFUSED and self.approval is None and self.exit_code is ExitCode.STALE
+
+    @property
     def was_refused_midway(self) -> bool:
         """Whether the last attempt had started when the rest of the plan was refused."""
         kinds = [step.kind for step in self.timeline[-2:]]

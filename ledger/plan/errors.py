@@ -152,6 +152,10 @@ class ProposalOpenError(RefusalError):
     """The plan would be proposed while another proposal of its source is open."""
 
 
+STALE_CODES = frozenset({StalePlanError.code, OwnershipConflictError.code})
+"""The refusals that mean that a plan is out of date. ``ledger.assess_sync`` in ``sql/schema.sql`` repeats them."""
+
+
 def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
     """Return the exit code of a refused run. A specific code is used only if it describes every finding."""
     codes = {finding.code for finding in findings}
@@ -159,6 +163,6 @@ def get_refusal_exit_code(findings: Sequence[Finding]) -> ExitCode:
         return ExitCode.INTERRUPTED
     if codes in ({DefaultBranchFrozenError.code}, {CommitDuringFreezeError.code}):
         return ExitCode.BUSY
-    if codes and codes <= {StalePlanError.code, OwnershipConflictError.code}:
+    if codes and codes <= STALE_CODES:
         return ExitCode.STALE
     return ExitCode.REFUSED

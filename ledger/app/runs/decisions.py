@@ -1,6 +1,9 @@
 """Approve or reject plans that are waiting for a decision.
 
 The database itself checks who may decide, so no user interface can bypass the approval rules (ADR 0032).
+
+A decision often leads to another question. For example, the delete of a site can be requested only after the delete of
+its last switch. Each decision therefore triggers the next pass of its source, if the source has a schedule.
 """
 
 from __future__ import annotations
@@ -8,6 +11,7 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 
 from pydantic import SecretStr
@@ -25,9 +29,10 @@ from ledger.app.runs.submit import (
     select_run_binding,
     validate_reason,
 )
+from ledger.app.sync.status import get_sync
 from ledger.app.tokens import parse_token_id
 from ledger.core.binding import DestinationBinding
-from ledger.core.errors import ConflictError, UsageError
+from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.principal import Principal
 from ledger.core.text import format_duration, shorten_text
 from ledger.database.errors import CommandRefusedError, DecisionForbiddenError
@@ -42,6 +47,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.read import PlanArtifact
 from ledger.plan.selectors import ObjectIndex
 from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
 
 MAX_DECISION_REASON = 4096
 _MAX_REJECTED_TARGETS = 5000
@@ -108,7 +114,10 @@ async def approve_plan(
         await ledger.approvals.decide_plan(
             row.id, run_id, kind, checksum, reason=reason, by=_get_decider(context, token)
         )
-    return await _get_approval(ledger, row, run_id)
+    decided = await _get_approval(ledger, row, run_id)
+    if approval.state in ("waiting", "rejected"):  # A repeated decision succeeds, but must not serve as a trigger.
+        await _trigger_next_pass(context, row, decided)
+    return decided
 
 
 async def reject_plan(
@@ -145,7 +154,26 @@ async def reject_plan(
         )
     if targets:
         await narrow_rejected(ledger, row.id, run_id)
-    return await _get_approval(ledger, row, run_id)
+    decided = await _get_approval(ledger, row, run_id)
+    if approval.state == "waiting":  # This comes last, so that the pass finds the remainder and does not ask again.
+        await _trigger_next_pass(context, row, decided)
+    return decided
+
+
+async def _trigger_next_pass(context: Context, row: BindingRow, decided: Approval) -> None:
+    """Ask for a pass of the source whose request was decided, unless its sync is paused. Report nothing.
+
+    The database starts no pass during a freeze, or while a run of the source is queued (``ledger.claim_pass``). The
+    pass therefore plans after an approved run has ended. Failed writes keep backing off.
+    """
+    if decided.request.reverts is not None:  # A pass would make the reverted changes again.
+        return
+    with suppress(ApplyLedgerError):  # The decision stands, and the next scheduled pass follows it up.
+        ledger = await context.get_ledger()
+        for name in await ledger.schedules.list_names(SyncTarget(decided.request.source, row.url, row.branch)):
+            status = await get_sync(context, name)
+            if not status.paused:
+                await ledger.schedules.control(name, "trigger")
 
 
 async def _select_unrelated_changes(ledger: Ledger, binding_id: int, approval: Approval) -> list[TargetId]:

@@ -252,8 +252,11 @@ class _Report:
 
     @property
     def is_recorded(self) -> bool:
-        """Whether the pass is recorded as the sync's status. It is, unless it was cut short before any run."""
-        return bool(self.runs) or not self.last.is_cut_short
+        """Whether the pass is recorded as the sync's status. It is, unless it was cut short before any run.
+
+        A stale plan does not count as a run here. The pass has replaced that plan, and has not given up on it.
+        """
+        return not self.last.is_cut_short or any(not run.is_stale for run in self.runs)
 
     @property
     def ends_idle(self) -> bool:

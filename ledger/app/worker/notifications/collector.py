@@ -2,6 +2,9 @@
 
 Failed runs, approval requests and conflicts are detected from new events in a destination's log. All other incidents
 are detected from the current status of each sync.
+
+A pass replaces a stale plan by itself, so the event of that refusal does not tell whether anything has failed. Such a
+run is reported only if the status of its sync shows that the pass has given up.
 """
 
 from __future__ import annotations
@@ -25,11 +28,12 @@ from ledger.app.worker.notifications.outbox import (
     hash_conflict,
 )
 from ledger.core.errors import ApplyLedgerError
+from ledger.core.principal import SCHEDULER
 from ledger.database.log import BindingRow
 from ledger.events.catalog import EVENT_KINDS, EventKind, StoredEvent
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
-from ledger.plan.errors import OwnershipConflictError
+from ledger.plan.errors import STALE_CODES, OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncStatus, SyncTarget
@@ -66,6 +70,8 @@ async def collect_notifications(ledger: Ledger, outbox: Outbox, subjects: Collec
     collector = _Collector(ledger, outbox, subjects, syncs)
     for row in rows:
         await collector.check_destination(row)
+        if "run_failed" in subjects:
+            await collector.check_stale_plans(row)
     for sync in syncs.values():
         collector.check_sync(sync)
 
@@ -122,7 +128,6 @@ class _Collector:
         await self._check_conflicts(row)
 
     async def _check_run(self, row: BindingRow, event: StoredEvent) -> None:
-        """Report a failed run, unless its source has already failed in the same way since its last success."""
         state = EVENT_KINDS[EventKind(event.kind)].state
         if state is None or event.run_id is None or event.recorded_at < self.outbox.since:
             return
@@ -140,13 +145,39 @@ class _Collector:
         run = await self.ledger.runs.get(row.id, event.run_id)
         if run is None or (run.approval and run.approval.is_deferred):  # It only waits for an earlier proposal to end.
             return
-        failure = _identify_failure(event, run)
+        if run.is_stale and self._may_be_replanned(run, target):
+            return
+        self._report_failure(row, target, run, state, _identify_failure(event, run))
+
+    def _may_be_replanned(self, run: Run, target: SyncTarget) -> bool:
+        """Return whether a pass has committed a run, or has followed it. ``ledger.assess_sync`` has the same rule."""
+        if (run.committer.name, run.committer.proof) == (SCHEDULER.name, SCHEDULER.proof):
+            return True
+        sync = self.syncs.get(target)
+        return sync is not None and sync.last_check is not None and sync.last_check > run.committed_at
+
+    async def check_stale_plans(self, row: BindingRow) -> None:
+        """Report each stale plan that has left its sync failing."""
+        for sync in self.syncs.values():
+            if sync.binding_id != row.id or sync.error_code not in STALE_CODES or sync.last_run is None:
+                continue
+            run = await self.ledger.runs.get(row.id, sync.last_run)
+            if run is None or not run.is_stale or (run.ended_at or NEVER) < self.outbox.since:
+                continue
+            failure = RunFailure(codes=tuple(sorted({finding.code for finding in run.findings})))
+            self._report_failure(row, sync.target, run, run.state, failure)
+
+    def _report_failure(
+        self, row: BindingRow, target: SyncTarget, run: Run, state: RunState, failure: RunFailure
+    ) -> None:
+        """Report a failed run, unless its source has already failed in the same way since its last success."""
+        record = self.outbox.get_sync(target)
         if failure in record.run_failures:
             return
         record.run_failures.add(failure)
         # A success is dated by its commit, and this same run can succeed when it is resumed.
         record.recovers_after = run.committed_at - timedelta.resolution
-        self._report(messages.describe_failed_run(row, commit.source, run, state, failure))
+        self._report(messages.describe_failed_run(row, target.source, run, state, failure))
 
     def _has_succeeded(self, target: SyncTarget, record: SyncRecord) -> bool:
         """Return whether a sync has succeeded since its reported failure. Skipping a failed write is not a success."""
