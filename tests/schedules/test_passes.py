@@ -276,7 +276,8 @@ async def test_pass_that_commits_after_revert_is_stale(site: Installation, monke
     with monkeypatch.context() as patched:
         patched.setattr("ledger.app.sync.passes.commit_plan", revert_first)
         status = await site.sync(deletes_need_approval=False)
-    assert (status.state, "refused" in str(status.error)) == ("paused", True)
+    assert (await site.app.get_run(str(status.last_run))).is_stale
+    assert (status.state, status.error) == ("paused", None)  # The pause has ended the pass, which has not given up.
     assert site.read() == {}
     await unpause_sync(site.context, NAME)
     assert (await site.sync()).state == "in_sync"
