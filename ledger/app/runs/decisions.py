@@ -29,7 +29,6 @@ from ledger.app.runs.submit import (
     select_run_binding,
     validate_reason,
 )
-from ledger.app.sync.status import get_sync
 from ledger.app.tokens import parse_token_id
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
@@ -116,7 +115,7 @@ async def approve_plan(
         )
     decided = await _get_approval(ledger, row, run_id)
     if approval.state in ("waiting", "rejected"):  # A repeated decision succeeds, but must not serve as a trigger.
-        await _trigger_next_pass(context, row, decided)
+        await _trigger_next_pass(ledger, row, decided)
     return decided
 
 
@@ -156,11 +155,11 @@ async def reject_plan(
         await narrow_rejected(ledger, row.id, run_id)
     decided = await _get_approval(ledger, row, run_id)
     if approval.state == "waiting":  # This comes last, so that the pass finds the remainder and does not ask again.
-        await _trigger_next_pass(context, row, decided)
+        await _trigger_next_pass(ledger, row, decided)
     return decided
 
 
-async def _trigger_next_pass(context: Context, row: BindingRow, decided: Approval) -> None:
+async def _trigger_next_pass(ledger: Ledger, row: BindingRow, decided: Approval) -> None:
     """Ask for a pass of the source whose request was decided, unless its sync is paused. Report nothing.
 
     The database starts no pass during a freeze, or while a run of the source is queued (``ledger.claim_pass``). The
@@ -169,10 +168,9 @@ async def _trigger_next_pass(context: Context, row: BindingRow, decided: Approva
     if decided.request.reverts is not None:  # A pass would make the reverted changes again.
         return
     with suppress(ApplyLedgerError):  # The decision stands, and the next scheduled pass follows it up.
-        ledger = await context.get_ledger()
         for name in await ledger.schedules.list_names(SyncTarget(decided.request.source, row.url, row.branch)):
-            status = await get_sync(context, name)
-            if not status.paused:
+            is_paused = any(status.paused for status in await ledger.syncs.list_all(name))
+            if not is_paused:
                 await ledger.schedules.control(name, "trigger")
 
 
