@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Sequence, Set
+from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 from ledger.core.schema import Kind, Relationship
@@ -130,7 +130,7 @@ def _find_ends(table: Table, *, allows_any_side: bool) -> list[_End]:
     return sorted(found, key=lambda end: table.columns.index(end.device)) if len(found) == 2 else []
 
 
-def _join_half_ends(columns_by_side: dict[_Side, dict[_Role, Column]], usual_words: Set[str]) -> None:
+def _join_half_ends(columns_by_side: dict[_Side, dict[_Role, Column]], usual_words: set[str]) -> None:
     """Pair a lone device with a lone port, whose headings name one side differently: ``Connected To, Remote Port``."""
     lone_ports, lone_devices = [], []
     for side, columns in columns_by_side.items():
