@@ -255,7 +255,8 @@ def require_ledger(settings: Settings) -> None:
         )
     raise ConfigurationError(
         f"There is no ledger in {folder}.",
-        next_action="check APPLY_LEDGER_DATA_DIR and APPLY_LEDGER_DSN, or run `apply-ledger plan` to create one",
+        next_action="if no sync has run yet, run `apply-ledger sync`; "
+        "otherwise check APPLY_LEDGER_DATA_DIR and APPLY_LEDGER_DSN",
     )
 
 

@@ -112,7 +112,7 @@ async def find_run(
     if sync and index is not None and ending in await index.list_run_ids(ending, None):
         raise NotFoundError(
             f"Run {ending} does not belong to {sync!r}. It belongs to another source.",
-            next_action="list the committed runs with `apply-ledger runs`",
+            next_action="list the runs with `apply-ledger runs`",
         )
     return name
 
@@ -303,8 +303,8 @@ async def find_run_bindings(ledger: Ledger, run_id: str) -> list[BindingRow]:
         return rows
     committed = [run.run_id for run in await ledger.runs.list_all(limit=_MAX_CANDIDATES)]
     raise NotFoundError(
-        f"Run {with_close_match(run_id, committed)} has not been committed to this ledger.",
-        next_action="list the committed runs with `apply-ledger runs`",
+        f"No run {with_close_match(run_id, committed)} has been submitted.",
+        next_action="list the runs with `apply-ledger runs`",
     )
 
 
@@ -343,7 +343,7 @@ async def select_bindings(ledger: Ledger, url: str | None, branch: str | None) -
         requested = f"{url or 'any url'} [{branch or 'any branch'}]"
         raise UsageError(
             f"No destination in the ledger matches {requested}.",
-            next_action=f"choose one of {_format_bindings(rows)}" if rows else "commit a plan first",
+            next_action=f"choose one of {_format_bindings(rows)}" if rows else "run a sync first",
         )
     return matches
 
@@ -382,7 +382,7 @@ async def select_binding(ledger: Ledger, url: str | None, branch: str | None) ->
 def require_one_binding(rows: Sequence[_Binding]) -> _Binding:
     """Return the only one of the selected bindings, or raise ``UsageError``."""
     if not rows:
-        raise UsageError("The ledger has no destinations yet.", next_action="commit a plan first")
+        raise UsageError("The ledger has no destinations yet.", next_action="run a sync first")
     if len(rows) > 1:
         raise UsageError(
             f"The ledger has several destinations: {_format_bindings(rows)}.",

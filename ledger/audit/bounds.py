@@ -48,9 +48,8 @@ def parse_bound(text: str, *, option: str, upper: bool = False) -> Bound:
         return timestamp.astimezone(UTC)
     except (ValueError, OverflowError):  # OverflowError: out of range after conversion to UTC.
         raise UsageError(
-            f"The value {text!r} of {option} is not a position or a timestamp.",
-            next_action="pass the position of an event, a date such as 2026-11-29, "
-            "or a time such as 2026-11-29T18:05:00+01:00",
+            f"The value {text!r} of {option} is not a date, a time or an event number.",
+            next_action="pass a date such as 2026-11-29, a time such as 2026-11-29T18:05:00+01:00, or an event number",
         ) from None
 
 
@@ -77,7 +76,7 @@ async def resolve_lower_bound(ledger: Ledger, row: BindingRow, bound: Bound | No
 def _reject_compact_date(row: BindingRow, position: int) -> None:
     if position > row.head_position and _COMPACT_DATE.fullmatch(str(position)):
         raise UsageError(
-            f"The log has no position {position}.", next_action="if you meant a date, write it with dashes: 2026-11-29"
+            f"The log has no event {position}.", next_action="if you meant a date, write it with dashes: 2026-11-29"
         )
 
 

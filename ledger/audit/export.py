@@ -30,11 +30,11 @@ from urllib.parse import quote
 from pydantic import TypeAdapter, ValidationError
 
 from ledger.audit import Progress
-from ledger.audit.additions import drop_additions, is_newer_program, is_unreadable_version
+from ledger.audit.additions import is_newer_program, is_unreadable_version
 from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, sign_head, write_checkpoint
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.projections import load_logs
-from ledger.audit.records import event_to_dict, parse_commit
+from ledger.audit.records import event_to_dict, parse_commit, parse_commit_of_any_version
 from ledger.audit.verify import (
     Check,
     LogHead,
@@ -351,7 +351,7 @@ def _iter_committed_run_ids(log_folder: Path) -> Iterator[str | None]:
     for event in _read_events(log_folder):
         if event.kind != EventKind.PLAN_COMMITTED:
             continue
-        if commit := parse_commit(drop_additions(event) or event):
+        if commit := parse_commit_of_any_version(event):
             yield commit.run_id
         elif is_unreadable_version(event):
             yield event.run_id

@@ -45,7 +45,7 @@ def _build_ambiguous_error(clause: str, candidates: Sequence[Node]) -> Ambiguous
     examples = _format_nodes(candidates[:_MAX_SUGGESTIONS])
     return AmbiguousNameError(
         f"{clause}, such as {examples}.",
-        next_action="give the kind and the whole name, or the node id",
+        next_action="give the kind and the whole name, or the object's id",
         candidates=candidates,
     )
 
@@ -215,7 +215,7 @@ async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: s
     if kinds and kind not in kinds:
         raise NotFoundError(
             f"The ledger has no object of the kind {with_close_match(kind, kinds)}.",
-            next_action="use the kind's name from the destination's schema, or leave it out",
+            next_action="use the kind's name from Infrahub's schema, or leave it out",
         )
 
 
@@ -301,7 +301,7 @@ async def _explain_miss(ledger: Ledger, binding_ids: Sequence[int], selector: Ob
     suggestion = f" Did you mean {_format_nodes(similar)}?" if similar else ""
     return NotFoundError(
         f"The ledger has no {escape_name(selector.kind or 'object')} '{selector}'.{suggestion}",
-        next_action="check the name with `apply-ledger show RUN`, or search for it in the dashboard",
+        next_action="check the spelling, or search for the object in the dashboard",
     )
 
 

@@ -8,6 +8,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
+from ledger.audit.additions import drop_additions
 from ledger.events.catalog import EventKind, PlanCommitted, StoredEvent
 from ledger.events.commit import PlanCommit, format_utc
 from ledger.plan.canonical import canonical_json_bytes
@@ -54,6 +55,11 @@ def parse_commit(event: StoredEvent) -> PlanCommit | None:
         return PlanCommitted.model_validate_json(event.body).commit
     except ValidationError:
         return None
+
+
+def parse_commit_of_any_version(event: StoredEvent) -> PlanCommit | None:
+    """Return the result of :func:`parse_commit`, ignoring the keys that a newer version has added."""
+    return parse_commit(drop_additions(event) or event)
 
 
 def event_to_dict(event: StoredEvent) -> dict[str, Any]:

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ledger.audit.additions import drop_additions, is_unreadable_version
-from ledger.audit.records import get_text, parse_commit, try_parse_json
+from ledger.audit.records import get_text, parse_commit_of_any_version, try_parse_json
 from ledger.audit.verify import Check, PlanFiles, VerifyReport, describe_row
 from ledger.core.principal import Principal
 from ledger.events.catalog import EVENT_COLUMNS, EventKind, StoredEvent
@@ -197,7 +197,7 @@ def _iter_run_rows(
         if event.kind in APPROVAL_KINDS:
             approval_events[event.run_id].append(drop_additions(event) or event)
         elif event.kind == EventKind.PLAN_COMMITTED:
-            if commit := parse_commit(drop_additions(event) or event):
+            if commit := parse_commit_of_any_version(event):
                 commits.setdefault(commit.run_id, (event, commit))  # A proposed run is committed again on its branch.
             elif is_unreadable_version(event):
                 commits.setdefault(str(event.run_id), (event, None))

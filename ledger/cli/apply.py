@@ -12,7 +12,7 @@ import sys
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, NamedTuple
 
 import typer
 
@@ -85,7 +85,7 @@ OnCrashOption = Annotated[
     OnCrash,
     typer.Option(
         "--on-crash",
-        help="Whether to resume or stop the run after the writer process crashes.",
+        help="Whether to resume or stop the run after a crash of the process that applies it.",
         rich_help_panel=APPLYING_SECTION,
     ),
 ]
@@ -318,7 +318,7 @@ def apply(
             target=target,
         )
         receipt = await retry_if_repeated(app, receipt, reason)
-        return await _wait_and_print(app, receipt, saved, target, wait_timeout, output, verbose=verbose)
+        return await _wait_and_print(app, receipt, saved, target, wait_timeout, _RunView(output, verbose))
 
     return call_app(context, submit, actor=actor, traced=True)
 
@@ -347,7 +347,7 @@ def resume(
     async def submit(app: Context) -> int:
         receipt = await get_operator_backend(app).resume(run, reason=reason, policy=policy, target=target)
         if wait:
-            return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
+            return await _wait_and_print(app, receipt, run, target, wait_timeout, _RunView(output, verbose))
         _print_receipt(app.settings, receipt, f"Run {receipt.run_id} is queued to resume.", output)
         return ExitCode.DONE
 
@@ -419,16 +419,17 @@ def approve(
             write_result(approval.model_dump(mode="json"), output, stream="approval")
             stderr.print(f"The rejection of run {approval.run_id} is lifted. Nothing has been written.")
             stderr.print(
-                f"If {approval.request.source} still requires these changes, the next pass will plan them again."
+                f"If {approval.request.source} still asks for these changes, the next sync will plan them again."
             )
             return ExitCode.DONE
-        stderr.print(f"Run {approval.run_id} is {'accepted' if approval.releaser else approval.state}.")
+        stderr.print(f"Run {approval.run_id} is {'confirmed' if approval.releaser else approval.state}.")
         receipt = await backend.find_waitable_run(run, target) if wait else None
         if receipt is not None:
-            return await _wait_and_print(app, receipt, run, target, wait_timeout, output, verbose=verbose)
+            view = _RunView(output, verbose, with_ids=verbose)
+            return await _wait_and_print(app, receipt, run, target, wait_timeout, view)
         write_result(approval.model_dump(mode="json"), output, stream="approval")
         advice = "" if app.settings.server else " If no worker is running, start `apply-ledger work`."
-        stderr.print(f"The run is queued for the destination's writer.{advice}")
+        stderr.print(f"The run is queued, and a worker will apply it.{advice}")
         print_next(f"apply-ledger runs show {approval.run_id}")
         return ExitCode.DONE
 
@@ -500,8 +501,8 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
         )
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
-            f"The rejection lasts until {approval.request.source} no longer asks for these changes. To lift the "
-            f"rejection earlier, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`."
+            f"Later syncs leave these changes out for as long as {approval.request.source} asks for them. "
+            f"To lift the rejection, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`."
         )
     if approval.remainder:
         stderr.print(
@@ -514,9 +515,7 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
             "No other change of the plan can be applied without the rejected changes, so nothing is left waiting."
         )
     elif targets:
-        stderr.print(
-            "The destination's writer will move the other changes to a new run, which will wait for a decision."
-        )
+        stderr.print("The other changes will move to a new run, and wait there for a decision.")
         print_next(f"apply-ledger runs show {approval.run_id}")
 
 
@@ -524,13 +523,13 @@ def _print_rejected_renames(approval: Approval) -> None:
     holds, source = approval.request.holds, approval.request.source
     if any(hold.is_guess for hold in holds):
         stderr.print(
-            f"If you have rejected a rename, nothing is deleted. While {source} has the new name, the "
-            "next pass will ask whether to replace the old object with a new one."
+            f"Rejecting a rename deletes nothing. If {source} still has the new name, the next sync will ask "
+            "whether to replace the old object with a new one."
         )
     if any(hold.doubts_renames for hold in holds):  # Rejecting them only says that the rows are not the same objects.
         stderr.print(
-            f"For each rejected rename, the next pass of {source} will use the row's identifying "
-            "fields, such as the name, to find the matching object."
+            f"For each rejected rename, the next sync of {source} will find the row's object by its key, "
+            "such as its name."
         )
 
 
@@ -566,24 +565,25 @@ def _find_moved_configuration(settings: Settings, run: str, name: str, directory
     return find_sync_file(settings, name, directory)
 
 
+class _RunView(NamedTuple):
+    """How a command shows the run that it has waited for. See ``print_run``."""
+
+    output: OutputFormat
+    verbose: bool
+    with_ids: bool = True
+
+
 async def _wait_and_print(
-    app: Context,
-    receipt: Receipt,
-    run: str,
-    target: Target,
-    timeout: float | None,
-    output: OutputFormat,
-    *,
-    verbose: bool,
+    app: Context, receipt: Receipt, run: str, target: Target, timeout: float | None, view: _RunView
 ) -> int:
     """Wait for a run, print it and return its exit code. Ctrl-C stops the run, whereas SIGTERM leaves it open."""
-    if verbose:
+    if view.verbose:
         stderr.print(f"Using {describe_ledger(app.settings)}", style="dim")
     wait = WaitOptions(timeout, stop=create_stop_event(signal.SIGINT), detach=create_stop_event(signal.SIGTERM))
     result = await wait_for_run(app, receipt, wait, target)
-    write_result(result.model_dump(mode="json"), output, stream="run-summary")
-    if output is OutputFormat.TABLE:
-        print_run(result, verbose=verbose)
+    write_result(result.model_dump(mode="json"), view.output, stream="run-summary")
+    if view.output is OutputFormat.TABLE:
+        print_run(result, verbose=view.verbose, with_ids=view.with_ids)
     print_advice(app.settings, result, run, get_replan_command(app.settings.cache_dir, run), target)
     return result.exit_code
 

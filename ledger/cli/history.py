@@ -33,6 +33,7 @@ from ledger.cli.options import (
     OptionGroup,
     OutputOption,
     UrlOption,
+    VerboseOption,
     with_option_groups,
 )
 from ledger.cli.output import (
@@ -73,6 +74,8 @@ AtOption = Annotated[
 MAX_CANDIDATES = 10
 TERMINAL_ROWS = 40
 """The maximum number of changes to show at a terminal."""
+_TERMINAL_FIELDS = 1000
+"""The number of changed fields to read for a terminal. All fields of a deleted object share one row."""
 HISTORY_COLUMNS = ("position", "recorded_at", "outcome", "action", "source", "actor", "run_id", "reason", "changes")
 COMPONENT_COLUMNS = (*HISTORY_COLUMNS[:4], "component", *HISTORY_COLUMNS[4:])
 ATTEMPT_COLUMNS = ("position", "outcome", "action", "component", "changes")
@@ -120,8 +123,8 @@ def _build_filter(
         typer.Option(
             "--actor",
             metavar="NAME",
-            help="Show only changes that involve this person. A person is involved if they committed, approved or "
-            "accepted the plan, kept the object, resolved a conflict, or made the edit in the source.",
+            help="Show only changes that involve this person. A person is involved if they submitted, approved or "
+            "confirmed the plan, kept the object, resolved a conflict, or made the edit in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -156,6 +159,7 @@ def history(
         HistoryFormat,
         typer.Option("--output", "-o", help="Format of the data on stdout. `html` produces an audit report."),
     ] = HistoryFormat.TABLE,
+    verbose: VerboseOption = False,
 ) -> None:
     """Show what was written, by whom, why, and who approved it.
 
@@ -163,7 +167,10 @@ def history(
 
     `history sw1` also covers the ports of sw1. It includes attempts that wrote nothing, except in CSV and HTML output.
 
-    WHEN is an event's number in the log, or an ISO 8601 date or time (UTC by default).
+    The table has one line for each deleted object. With --verbose, it has a line for each of the object's fields, and
+    `history sw1` shows event numbers and ids. The other formats always contain everything.
+
+    WHEN is an ISO 8601 date or time (UTC by default), or an event's number in the log.
     """
     check_export_options(context, export, url, branch)
     if terms:
@@ -172,10 +179,10 @@ def history(
     async def write(app: Context) -> None:
         if export is None:
             selected = await get_operator_backend(app).select_history(where, url=url, branch=branch)
-            await _write_history(selected, where, output)
+            await _write_history(selected, where, output, verbose=verbose)
         else:
             async with queries.open_history(app, where, export=export) as exported:
-                await _write_history(exported, where, output)
+                await _write_history(exported, where, output, verbose=verbose)
 
     with _listing_candidates("history"):
         call_app(context, write)
@@ -214,15 +221,15 @@ def blame(
         _write_json(blames, output, stream="blame", items="fields")
 
 
-async def _write_history(selected: HistoryReader, where: ChangeFilter, output: HistoryFormat) -> None:
+async def _write_history(selected: HistoryReader, where: ChangeFilter, output: HistoryFormat, *, verbose: bool) -> None:
     if output is HistoryFormat.HTML:
         await _write_file(selected.stream_report())
     elif output is HistoryFormat.CSV:
         await _write_file(stream_csv(await _open_pages(selected)))
     elif where.selector is not None:
-        _write_attempts(await selected.list_attempts(where.selector), OutputFormat(output))
+        _write_attempts(await selected.list_attempts(where.selector), OutputFormat(output), verbose=verbose)
     elif output is HistoryFormat.TABLE:
-        await _print_period(selected, where)
+        await _print_period(selected, where, verbose=verbose)
     elif output is HistoryFormat.JSON:
         await _write_file(_stream_array(await _open_pages(selected)))
     else:
@@ -261,12 +268,12 @@ async def _stream_array(pages: AsyncIterator[list[FieldChange]]) -> AsyncIterato
     yield "\n]\n"
 
 
-async def _print_period(selected: HistoryReader, where: ChangeFilter) -> None:
+async def _print_period(selected: HistoryReader, where: ChangeFilter, *, verbose: bool) -> None:
     """Print the changes and, in a search for a person or a ticket, the objects that they have kept."""
     if get_stdout().isatty():
-        has_changes = await _print_latest_changes(selected)
+        has_changes = await _print_latest_changes(selected, verbose=verbose)
     else:
-        has_changes = await _print_all_changes(selected.iter_pages())
+        has_changes = await _print_all_changes(selected.iter_pages(), verbose=verbose)
     is_search = where.actor is not None or where.reason is not None
     kept = await selected.list_kept_objects() if is_search else []
     _print_kept_objects(kept)
@@ -284,13 +291,32 @@ def _print_kept_objects(kept: Sequence[KeptObject]) -> None:
         print_line("")
 
 
-async def _print_latest_changes(selected: HistoryReader) -> bool:
-    changes = await selected.list_latest(TERMINAL_ROWS + 1)  # One more shows whether there are earlier ones.
-    changes.sort(key=lambda change: change.time, reverse=True)  # This interleaves the bindings.
-    _print_changes(changes[:TERMINAL_ROWS], None)
-    if len(changes) > TERMINAL_ROWS:
-        _print_how_to_see_all(f"{TERMINAL_ROWS} changes")
+async def _print_latest_changes(selected: HistoryReader, *, verbose: bool) -> bool:
+    fields = await selected.list_latest(_TERMINAL_FIELDS)
+    fields.sort(key=lambda change: change.time, reverse=True)  # This interleaves the bindings.
+    changes = fields if verbose else _collapse_deletes(fields, None)
+    shown = changes[:TERMINAL_ROWS]
+    _print_changes(shown, None, verbose=verbose)
+    if len(changes) > TERMINAL_ROWS or len(fields) >= _TERMINAL_FIELDS:
+        _print_how_to_see_all(format_count(len(shown), "change"))
     return bool(changes)
+
+
+def _collapse_deletes(changes: Sequence[FieldChange], previous: FieldChange | None) -> list[FieldChange]:
+    """Keep only the first field of each deleted object. ``previous`` is the last change of the page before."""
+    kept = []
+    for change in changes:
+        continues_delete = change.action == "delete" and previous is not None and _is_same_write(change, previous)
+        if not continues_delete:
+            kept.append(change)
+        previous = change
+    return kept
+
+
+def _is_same_write(change: FieldChange, other: FieldChange) -> bool:
+    """Return whether two fields belong to one write of one object."""
+    is_same_place = change.key._replace(field="") == other.key._replace(field="")
+    return is_same_place and (change.url, change.branch) == (other.url, other.branch)
 
 
 def _print_how_to_see_all(shown: str) -> None:
@@ -300,15 +326,16 @@ def _print_how_to_see_all(shown: str) -> None:
     )
 
 
-async def _print_all_changes(pages: AsyncIterator[list[FieldChange]]) -> bool:
+async def _print_all_changes(pages: AsyncIterator[list[FieldChange]], *, verbose: bool) -> bool:
     previous = None
     async for page in pages:
-        _print_changes(page, previous)
-        previous = page[-1].logged_run
+        changes = page if verbose else _collapse_deletes(page, previous)
+        _print_changes(changes, previous.logged_run if previous else None, verbose=verbose)
+        previous = page[-1]
     return previous is not None
 
 
-def _print_changes(changes: Sequence[FieldChange], previous: LoggedRun | None) -> None:
+def _print_changes(changes: Sequence[FieldChange], previous: LoggedRun | None, *, verbose: bool) -> None:
     """Print a table under each run, because its people and its reason would not fit into every row.
 
     ``previous`` is the run of the page before, which may continue.
@@ -316,42 +343,49 @@ def _print_changes(changes: Sequence[FieldChange], previous: LoggedRun | None) -
     for run, group in groupby(changes, lambda change: change.logged_run):
         own = list(group)
         if run != previous:
-            _print_origin(own[0])
+            _print_origin(own[0], verbose=verbose)
         previous = run
-        print_long_table([_describe_change(change) for change in own], CHANGE_COLUMNS, folded=("name", "changes"))
+        rows = [_describe_change(change, verbose=verbose) for change in own]
+        print_long_table(rows, CHANGE_COLUMNS, folded=("name", "changes"))
         print_line("")
 
 
-def _print_origin(change: FieldChange) -> None:
+def _print_origin(change: FieldChange, *, verbose: bool) -> None:
     print_line(f"Run {change.run_id} of source {change.source} on {change.url} [{change.branch}]", "bold")
-    print_line(f"Committed by {change.committer}")
+    print_line(f"Submitted by {change.committer}")
     approval_reason = f": {change.approval_reason}" if change.approval_reason else ""
     if change.approver:
         print_line(f"Approved by {change.approver}{approval_reason}")
     if change.releaser:
-        print_line(f"Accepted by {change.releaser}{approval_reason}")
+        print_line(f"Confirmed by {change.releaser}{approval_reason}")
     if change.reason:
         print_line(f"Reason: {change.reason}")
     _print_changed_mappings([change])
-    _print_merges([change])
+    _print_merges([change], with_event=verbose)
 
 
-def _describe_change(change: FieldChange) -> dict[str, Any]:
-    authors = _format_choice(change.choice) + _format_source_edits(change, change.field)
+def _describe_change(change: FieldChange, *, verbose: bool) -> dict[str, Any]:
+    if change.action == "delete" and not verbose:
+        text = "the whole object" + _format_source_edits(change)
+    else:
+        authors = _format_choice(change.choice) + _format_source_edits(change, change.field)
+        text = _format_change(change.field or "all fields", change) + authors
     return {
         "time": format_time(change.time),
         "action": change.action if change.confirmed else f"{change.action} (in doubt)",
         "kind": change.kind,
         "name": change.name + _format_found_name(change),
-        "changes": _format_change(change.field or "all fields", change) + authors,
+        "changes": text,
     }
 
 
-def _write_attempts(histories: Sequence[History], output: OutputFormat) -> None:
+def _write_attempts(histories: Sequence[History], output: OutputFormat, *, verbose: bool) -> None:
     _note_shared_name(histories)
     if output is OutputFormat.TABLE:
         for item in histories:
-            _print_history(item)
+            # Only their ids tell objects of the same name apart.
+            _print_heading(item.node, with_id=verbose or _is_name_shared(histories))
+            _print_history(item, verbose=verbose)
     else:
         _write_json(histories, output, stream="history", items="entries")
 
@@ -365,10 +399,13 @@ def _listing_candidates(command: str) -> Iterator[None]:
         raise
 
 
+def _is_name_shared(results: Sequence[Result]) -> bool:
+    return len({item.node.binding_id for item in results}) < len(results)
+
+
 def _note_shared_name(results: Sequence[Result]) -> None:
-    has_several_on_one_binding = len({item.node.binding_id for item in results}) < len(results)
-    if has_several_on_one_binding:
-        stderr.print("Several objects have had this name; the latest is first. Pass a node id to select one.")
+    if _is_name_shared(results):
+        stderr.print("Several objects have had this name; the latest is first. Pass an id to select one.")
 
 
 def _print_candidates(command: str, candidates: Sequence[Node]) -> None:
@@ -402,30 +439,31 @@ def _list_records(documents: Sequence[Mapping[str, Any]], items: str) -> list[di
     return records
 
 
-def _print_history(item: History) -> None:
-    _print_heading(item.node)
+def _print_history(item: History, *, verbose: bool) -> None:
     for name in item.former_names:
         print_line(f"also known as {name}", "dim")
-    shown = _print_attempts([item], HISTORY_COLUMNS)
+    shown = _print_attempts([item], HISTORY_COLUMNS, verbose=verbose)
     effective = [entry for entry in item.entries if entry.outcome in ("applied", "unknown")]
     if not item.entries and not item.keeps:
         print_line("None of the selected runs needed to write this object.")
     elif effective and effective[0].action == "delete":
-        _print_deletion(effective[0])
+        _print_deletion(effective[0], with_event=verbose)
     if item.components:
         print_line("")
         print_line(f"{format_count(len(item.components), 'component')} of {item.node.name}:", "bold")
-        shown += _print_attempts(item.components, COMPONENT_COLUMNS)
+        shown += _print_attempts(item.components, COMPONENT_COLUMNS, verbose=verbose)
     _print_changed_mappings(shown)
     _print_approvals(shown)
-    _print_merges(shown)
+    _print_merges(shown, with_event=verbose)
 
 
-def _print_attempts(histories: Sequence[History], columns: Sequence[str]) -> list[HistoryEntry]:
+def _print_attempts(histories: Sequence[History], columns: Sequence[str], *, verbose: bool) -> list[HistoryEntry]:
     """Print the timelines of some objects, and return the entries that are shown.
 
     A pipe gets one table. That table is too wide for a terminal, which gets the latest entries grouped by run.
     """
+    if not verbose:
+        columns = [column for column in columns if column != "position"]
     attempts = []
     for item in histories:
         attempts += [(entry, item.node) for entry in reversed(item.list_timeline())]
@@ -560,9 +598,9 @@ def _print_claims(fields: Sequence[FieldBlame]) -> None:
         print_table(rows, CLAIM_COLUMNS, folded=("says",))
 
 
-def _print_heading(node: Node) -> None:
+def _print_heading(node: Node, *, with_id: bool = True) -> None:
     heading = f"{format_object(node.kind, node.identity)} on {node.url} [{node.branch}]"
-    print_line(heading if node.node_id is None else f"{heading}, node id {node.node_id}")
+    print_line(f"{heading}, id {node.node_id}" if with_id and node.node_id is not None else heading)
 
 
 def _print_object_table(rows: Sequence[Mapping[str, Any]], columns: Sequence[str]) -> None:
@@ -573,12 +611,13 @@ def _add_optional_columns(rows: Sequence[Mapping[str, Any]], columns: Sequence[s
     return [*columns, *(name for name in OPTIONAL_COLUMNS if any(row.get(name) for row in rows))]
 
 
-def _print_deletion(delete: HistoryEntry) -> None:
+def _print_deletion(delete: HistoryEntry, *, with_event: bool = True) -> None:
     verb = "was" if delete.outcome == "applied" else "may have been"
     cause = f" with {delete.cause.kind} '{delete.cause.name}'" if delete.cause else ""
+    event = f" (event {delete.position:,})" if with_event else ""
     print_line(
         f"This object {verb} deleted{cause} by {delete.committer} at {format_time(delete.recorded_at)},"
-        f" in run {delete.run_id} of source {delete.source} (event {delete.position:,}).",
+        f" in run {delete.run_id} of source {delete.source}{event}.",
         "red",
     )
     if statement := describe_source_edits(delete.source, delete.source_edits):
@@ -587,7 +626,7 @@ def _print_deletion(delete: HistoryEntry) -> None:
 
 def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: ("approved", entry.approval) for entry in entries if entry.approval}
-    acceptances = {entry.run_id: ("accepted", entry.release) for entry in entries if entry.release}
+    acceptances = {entry.run_id: ("confirmed", entry.release) for entry in entries if entry.release}
     for run_id, (verb, signoff) in (acceptances | approvals).items():
         print_line(f"Run {run_id} was {verb} by {signoff.principal} at {format_time(signoff.at)}: {signoff.reason}")
 
@@ -599,14 +638,15 @@ def _print_changed_mappings(entries: Sequence[HistoryEntry | FieldChange]) -> No
         )
 
 
-def _print_merges(entries: Sequence[HistoryEntry | FieldChange]) -> None:
+def _print_merges(entries: Sequence[HistoryEntry | FieldChange], *, with_event: bool = True) -> None:
     merges = {entry.run_id: entry.merge for entry in entries if entry.merge}
     for run_id, merge in merges.items():
         actor = f" by the Infrahub account {merge.merged_by}" if merge.merged_by else ""
         proposal = f" through {merge.proposal_url}" if merge.proposal_url else ""
+        event = f" (event {merge.position:,})" if with_event else ""
         print_line(
             f"Run {run_id} wrote to branch {merge.branch}, which was merged{actor} at {format_time(merge.merged_at)}"
-            f"{proposal} (event {merge.position:,})."
+            f"{proposal}{event}."
         )
 
 

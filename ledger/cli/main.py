@@ -54,7 +54,7 @@ SECTIONS = {
         LazyCommand("runs", "runs:runs", "List runs, or show one."),
         LazyCommand("approve", "apply:approve", "Approve a waiting plan."),
         LazyCommand("reject", "apply:reject", "Reject a waiting plan."),
-        LazyCommand("stop", "apply:stop", "Stop a run after the current operation."),
+        LazyCommand("stop", "apply:stop", "Stop a run after the current write."),
         LazyCommand("resume", "apply:resume", "Continue a run that stopped, failed or was refused."),
         LazyCommand("freeze", "freezes:freeze", "Start a change freeze, which halts writes to Infrahub."),
         LazyCommand("unfreeze", "freezes:unfreeze", "End a change freeze."),
@@ -71,7 +71,7 @@ SECTIONS = {
     "Set up and run the service": (
         LazyCommand("init", "setup:init", "Generate the configuration for a new sync."),
         LazyCommand("doctor", "setup:doctor", "Check the destinations, the ledger and Kafka."),
-        LazyCommand("work", "service:work", "Run scheduled syncs and apply committed plans."),
+        LazyCommand("work", "service:work", "Run scheduled syncs and apply submitted plans."),
         LazyCommand("syncs", "schedules:syncs", "Trigger, pause, unpause or forget a scheduled sync."),
         LazyCommand("serve", "service:serve", "Serve the dashboard and the HTTP API."),
         LazyCommand("up", "service:up", "Run the database, a worker and the dashboard."),

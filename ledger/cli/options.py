@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 MAX_LIMIT = 1_000_000_000
 """The largest value of a ``--limit`` option, which must fit the database's integers."""
 
-OBJECT_FORMS = "NAME, 'KIND NAME', FIELD=VALUE pairs or a node id"
+OBJECT_FORMS = "NAME, 'KIND NAME', FIELD=VALUE pairs or an Infrahub id"
 """The help's summary of ``ledger.plan.selectors``."""
 
 T = TypeVar("T")

@@ -47,7 +47,8 @@ HEADINGS = {
     "operation_id": "operation",
     "run_id": "run",
     "recorded_at": "recorded",
-    "last_check": "last pass",
+    "last_check": "last sync",
+    "next_pass": "next sync",
 }
 _COLUMN_GAP = 2
 _MIN_FOLDED_WIDTH = 24

@@ -198,7 +198,7 @@ class PlanFlags:
         bool,
         typer.Option(
             "--concurrent-load/--no-concurrent-load",
-            help="Read source and destination in parallel.",
+            help="Read the source and Infrahub in parallel.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = True

@@ -107,7 +107,7 @@ def show_runs(
         omitted = format_count(total - len(latest), "applied run")
         stderr.print(f"not showing {omitted} that wrote nothing; --output json lists all", style="dim")
     if not total:
-        stderr.print("Nothing has been committed to this ledger yet.")
+        stderr.print("No plan has been submitted to this ledger yet.")
         print_next("apply-ledger sync")
 
 
@@ -159,8 +159,12 @@ def _format_queued(run: Run) -> str:
     return ", ".join(f"{command.kind} by {command.principal}" for command in commands)
 
 
-def print_run(run: Run, *, verbose: bool) -> None:
-    """Print a run's result and what needs attention to stdout. ``verbose`` adds its counts, positions and timeline."""
+def print_run(run: Run, *, verbose: bool, with_ids: bool = True) -> None:
+    """Print a run's result and what needs attention to stdout.
+
+    ``verbose`` adds the run's counts, positions and timeline. ``with_ids`` identifies each operation that has failed
+    or was retried, and lists its attempts.
+    """
     lines = [_format_result(run)]
     has_stopped_midway = run.started_position is not None and not run.state.is_complete
     if verbose or has_stopped_midway:
@@ -172,7 +176,9 @@ def print_run(run: Run, *, verbose: bool) -> None:
         lines.append(Text(f"  warning: {skipped} left alone (not in the source)", style="yellow"))
     lines += _format_activity(run)
     lines += _format_timeline(run) if verbose else _format_interruption(run)
-    lines += _format_problems(run)
+    lines += _format_problems(run, with_ids=with_ids)
+    if with_ids:
+        lines += _format_attempts(run)
     console = get_stdout_console()
     for line in lines:
         console.print(line, soft_wrap=True)
@@ -219,15 +225,16 @@ def _format_activity(run: Run) -> Iterator[Text]:
     elif run.freeze is not None and run.in_flight is None:
         yield Text(f"  {run.freeze.describe()} The run will continue after the freeze.", style="yellow")
     elif run.running:
-        yield Text("  no active writer; the next writer will continue this run", style="yellow")
+        yield Text("  nothing is applying this run; the next worker or sync will continue it", style="yellow")
         if run.in_flight is not None:
             yield Text(
-                f"  in flight: operation {run.in_flight.ordinal:,}, attempt {run.in_flight.attempt}; it may have been "
-                "written, but is counted as not attempted until the next writer has checked the result",
+                f"  in flight: write {run.in_flight.ordinal:,}, attempt {run.in_flight.attempt}; Infrahub may have "
+                "saved it, but it is counted as not attempted until the result has been checked",
                 style="yellow",
             )
     for command in run.queued_commands:
-        yield Text(f"  waiting: {command.kind}, submitted {command.describe()}", style="yellow")
+        action = "start" if command.kind == "commit" else command.kind
+        yield Text(f"  waiting: {action}, submitted {command.describe()}", style="yellow")
 
 
 def _format_interruption(run: Run) -> Iterator[Text]:
@@ -249,7 +256,7 @@ def _format_timeline(run: Run) -> Iterator[Text]:
         yield Text(shorten_text(line).rstrip())
 
 
-def _format_problems(run: Run) -> Iterator[Text]:
+def _format_problems(run: Run, *, with_ids: bool) -> Iterator[Text]:
     if run.review_url:
         yield Text(f"  review and approve: {run.review_url}", style="yellow")
     if run.status is RunState.REFUSED and run.started_position is not None:
@@ -258,10 +265,14 @@ def _format_problems(run: Run) -> Iterator[Text]:
     if run.unsettled:
         last = run.unsettled[-1]
         outcome = f"{label_outcome(last.outcome)} ({_describe_evidence(last)})"
-        yield Text(f"  stopped at operation {last.operation_id}: {outcome}", style="red")
+        subject = f"stopped at operation {last.operation_id}" if with_ids else "last write"
+        yield Text(f"  {subject}: {outcome}", style="red")
     if run.failure is not None:
         yield Text(shorten_text(f"  {run.failure.error}: {run.failure.message}"), style="red")
-    # The lines above have already described a failed operation that had only one attempt.
+
+
+def _format_attempts(run: Run) -> Iterator[Text]:
+    # `_format_problems` has already described a failed operation that had only one attempt.
     operations = [item for item in run.attempts if len(item.attempts) > 1 or item.operation_id != run.failed_operation]
     for operation in operations[:MAX_ITEMS]:
         attempts = []
@@ -279,7 +290,7 @@ def _describe_evidence(operation: OperationAttempts) -> str:
         return EFFECT_LABELS[operation.effect]
     if operation.outcome == "failed":
         return "proven to have written nothing"
-    return "may have written; the next writer will check the result in Infrahub"
+    return "may have written; the result will be checked in Infrahub"
 
 
 def _format_omitted(total: int) -> Iterator[Text]:
@@ -300,10 +311,10 @@ def print_advice(settings: Settings, run: Run, name: str, plan_command: str, tar
     if run.status == "deferred":
         stderr.print(
             f"{run.message}\nThis run stays approved. After the open Proposed Change is merged or closed, the next "
-            "pass will propose this run's changes."
+            "sync will propose this run's changes."
         )
         resume = f"apply-ledger resume {_format_selection(name, target)}"
-        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for the next pass)")
+        print_next(f"{resume}   (after the Proposed Change is merged or closed, to avoid waiting for the next sync)")
         return
     if run.is_replaced and not run.is_pending:
         _print_replacement(run)

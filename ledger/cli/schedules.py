@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -33,12 +33,23 @@ from ledger.core.text import format_count
 from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer
-from ledger.store.syncs import Concern, SyncStatus
+from ledger.store.syncs import Concern, SyncState, SyncStatus
 
 if TYPE_CHECKING:
     from typer._click import Command, Context
 
 COLUMNS = ("name", "state", "url", "branch", "schedule", "last_check", "last_change", "next_pass")
+STATE_LABELS: Mapping[SyncState, str] = {
+    "paused": "paused",
+    "failing": "failing",
+    "syncing": "syncing",
+    "waiting": "waiting for a decision",
+    "proposed": "waiting for a merge",
+    "problems": "has problems",
+    "rejected": "changes rejected",
+    "pending": "needs a sync",
+    "in_sync": "in sync",
+}
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="The name of the sync.")]
 
 
@@ -200,7 +211,10 @@ def _require_schedule_or_ledger(settings: Settings) -> None:
 
 
 def _print_statuses(statuses: Sequence[SyncStatus]) -> None:
-    rows = [{column: _format_value(getattr(status, column)) for column in COLUMNS} for status in statuses]
+    rows = []
+    for status in statuses:
+        row = {column: _format_value(getattr(status, column)) for column in COLUMNS}
+        rows.append(row | {"state": STATE_LABELS[status.state]})
     columns = [column for column in COLUMNS if any(row[column] for row in rows)]
     destinations = {(status.url, status.branch) for status in statuses}
     if len(destinations) == 1 and statuses[0].url:
@@ -237,7 +251,16 @@ def _describe_concern(settings: Settings, status: SyncStatus, concern: Concern) 
         case "rejected":
             return [describe_rejected_run(run_id) for run_id in status.rejected_runs]
         case "paused":
-            return [f"Paused by {status.pauser}. {status.pause_reason}"]
+            return [_describe_pause(status)]
+
+
+def _describe_pause(status: SyncStatus) -> str:
+    # After a revert, the next sync would repeat the reverted change unless the source has been corrected.
+    reason = f": {status.pause_reason.removesuffix('.')}" if status.pause_reason else ""
+    return (
+        f"Paused by {status.pauser}{reason}. "
+        f"To continue, check that the source is correct, and run `apply-ledger syncs unpause {status.name}`."
+    )
 
 
 def _describe_requests(settings: Settings, status: SyncStatus) -> list[str]:
@@ -332,9 +355,9 @@ def pause(
     ] = "",
     actor: ActorOption = None,
 ) -> None:
-    """Pause a sync's schedule. Plans that are already committed are still applied."""
+    """Pause a sync's schedule. Plans that are already submitted are still applied."""
     call_operator_backend(context, lambda backend: backend.pause_sync(name, reason), actor=actor)
-    print_line(f"Sync {name} is paused.")
+    print_line(f"Sync {name} is paused. To continue, run `apply-ledger syncs unpause {name}`.")
 
 
 @syncs.command()

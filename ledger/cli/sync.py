@@ -53,6 +53,7 @@ from ledger.cli.plan import (
 from ledger.cli.runs import print_advice, print_run
 from ledger.cli.schedules import describe_rejected_run
 from ledger.core.exit_codes import ExitCode
+from ledger.core.text import format_count
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Backlog
@@ -90,7 +91,7 @@ def sync(
 ) -> int:
     """Compare a source with Infrahub, show the changes, ask for confirmation, and apply them.
 
-    If nothing has changed, nothing is written or committed.
+    If nothing has changed, nothing is written.
 
     If this sync has a [[sync]] table in apply-ledger.toml, that table gives the defaults for --url, --branch, --propose
     and --continue-on-error.
@@ -183,24 +184,14 @@ class _Dialogue:
         is_direct = bypasses_proposal(manifest.holds or ())
         verb = "Propose" if self._propose and not is_direct else "Apply"
         effect = label_plan(review.plan.content, manifest.holds or ()).approve
-        return ask(f"{verb} these held changes to {manifest.destination_binding} ({effect})?")
+        return ask(f"{verb} these waiting changes to {manifest.destination_binding} ({effect})?")
 
     def print_result(self, result: SyncResult, target: Target) -> None:
         """Print the runs of a pass, its problems and what to do next."""
         plan, is_table = result.plan, self._view.output is OutputFormat.TABLE
         write_result(result.model_dump(mode="json"), self._view.output, stream="sync")
-        # The same run can be in several of these fields, and is printed once.
-        runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
         if is_table:
-            if plan.run not in self._previewed:
-                _print_omissions(plan)
-            print_unclaimed(plan)
-            for run in runs.values():
-                print_run(run, verbose=self._view.verbose)
-            if result.outcome == "unchanged":
-                _print_unchanged(plan)
-            _print_backlog(plan.backlog)
-            _print_rejections(plan)
+            self._print_outcome(result)
         if plan.run not in self._previewed:  # The summary of a plan includes them.
             for problem in plan.findings:
                 print_problem(problem)
@@ -209,6 +200,8 @@ class _Dialogue:
                 print_selected(printer, plan.selected)
                 printer.flush()
 
+        if is_table and result.outcome == "unchanged":
+            _suggest_review(plan)
         last_run = result.held_run or result.run
         # If the pass planned again and found nothing to do, its last run is an earlier one, which needs no next step.
         is_of_last_plan = last_run not in result.earlier_runs
@@ -218,13 +211,24 @@ class _Dialogue:
         elif last_run is not None and is_of_last_plan:
             self._suggest_next_step(result, last_run, target)
 
+    def _print_outcome(self, result: SyncResult) -> None:
+        plan = result.plan
+        # The same run can be in several of these fields, and is printed once.
+        runs = {run.run_id: run for run in (*result.earlier_runs, result.run, result.held_run) if run is not None}
+        if plan.run not in self._previewed:
+            _print_omissions(plan)
+        print_unclaimed(plan)
+        for run in runs.values():
+            print_run(run, verbose=self._view.verbose, with_ids=self._view.verbose)
+        if result.outcome == "unchanged":
+            _print_unchanged(plan)
+        _print_backlog(plan.backlog)
+        _print_rejections(plan)
+
     def _suggest_next_step(self, result: SyncResult, run: Run, target: Target) -> None:
         plan = result.plan
         if run.state is RunState.WAITING and run.run_id not in [part.run_id for part in plan.parts]:
-            stderr.print(
-                f"Run {run.run_id} is already waiting for approval of these changes, so approval was "
-                "not requested again."
-            )
+            stderr.print(f"These changes are already waiting in run {run.run_id}, so no new request was made.")
             if plan.held_part is not None and run.planned > plan.held_part.operations_count:
                 print_warning(
                     "The waiting run also has other changes. Before you approve the run, see "
@@ -251,8 +255,7 @@ def _print_backlog(backlog: Backlog) -> None:
     if backlog.proposal is not None:
         print_line(f"The Proposed Change of run {backlog.proposal.run_id} is still open: {backlog.proposal.url}")
     if backlog.postponed:
-        subject = "change is" if backlog.postponed == 1 else "changes are"
-        print_line(f"{backlog.postponed:,} more {subject} held for a later pass.")
+        print_line(f"A later sync will plan {format_count(backlog.postponed, 'more change')}.")
 
 
 def _print_rejections(plan: Plan) -> None:
@@ -270,7 +273,11 @@ def _print_unchanged(plan: Plan) -> None:
     if count := plan.conflicts.get("overruled"):
         subject = "value is" if count == 1 else "values are"
         print_line(f"{count:,} {subject} overruled, because the `precedence` setting or a person chose another source.")
+
+
+def _suggest_review(plan: Plan) -> None:
+    """Suggest `show` for a plan that writes nothing, if the plan has more to tell."""
     if plan.omissions.unmatched_rows > len(plan.unmatched_examples):
         print_next(f"apply-ledger show {plan.run} --detail")
-    elif plan.conflicts or plan.counts["skip"] > in_grace:
+    elif plan.conflicts or plan.counts["skip"] > plan.omissions.grace.count:
         print_next(f"apply-ledger show {plan.run}")

@@ -113,7 +113,7 @@ EPOCH_MOVED = "LG002"
 HEAD_MOVED = "LG005"
 
 GET_WRITE_ACCESS = (
-    "to commit, approve or reject plans, set APPLY_LEDGER_SERVER and APPLY_LEDGER_TOKEN; "
+    "to submit, approve or reject plans, set APPLY_LEDGER_SERVER and APPLY_LEDGER_TOKEN; "
     "to run or maintain the service, use a database login with the role ledger_writer"
 )
 ACCEPT_LOSS = (

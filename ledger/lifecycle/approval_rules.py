@@ -58,7 +58,7 @@ def match_approval_rules(
     """
     matches = {}
     if required == "always" and writes_or_forces(changes):
-        matches["the destination requires it for every change"] = {change.target for change in changes}
+        matches["every change requires approval"] = {change.target for change in changes}
     if isinstance(required, ApprovalRules):
         matches.update(_match_rules(changes, schema, required, postponed))
     holds = {Hold(cause="approval_rule", reason=reason): targets for reason, targets in matches.items()}

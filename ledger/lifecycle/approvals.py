@@ -160,11 +160,11 @@ class Approval(BaseModel):
         waivers = []
         if self.request.policy.allow_stale:
             waivers.append(
-                "The commit allows a stale plan: the plan runs even if its source has applied another plan "
+                "The submitter allows a stale plan: the plan runs even if its source has applied another plan "
                 "in the meantime."
             )
         if self.request.policy.allow_destination_change:
-            waivers.append("The commit allows the plan to run even if the plan was made for a different destination.")
+            waivers.append("The submitter allows the plan to run even if it was made for another server or branch.")
         return waivers
 
     @property

@@ -49,7 +49,7 @@ def label_outcome(outcome: str) -> str:
 
 def label_status(status: str) -> str:
     """Return the display text for the status of a run or of its proposal."""
-    labels = {"deferred": "held behind a proposal", "withdrawn": "proposal superseded"}
+    labels = {"open": "queued", "deferred": "waiting for an earlier merge", "withdrawn": "proposal superseded"}
     return labels.get(status, status)
 
 
@@ -181,7 +181,9 @@ class RunStep(View):
         if self.kind == EventKind.REJECTION_WITHDRAWN:
             return "dropped"
         if self.name == "released":
-            return "accepted"
+            return "confirmed"
+        if self.name == "committed":
+            return "submitted"
         return self.name
 
 
@@ -383,9 +385,9 @@ class Run(View):
             if is_untouched or (goes_as_planned and self.planned_changes.names):  # Names say more than counts.
                 parts = [self.request_labels.title]
         if not parts and self.not_attempted:
-            parts = [f"{format_count(self.planned, 'operation')} planned"]
+            parts = [f"{format_count(self.planned, 'change')} planned"]
         subject = f"{self.source} (revert)" if self.reverts else self.source
-        return f"{subject or 'invalid commit'}: {', '.join(parts) or 'no changes'}"
+        return f"{subject or 'invalid submission'}: {', '.join(parts) or 'no changes'}"
 
     @property
     def is_empty(self) -> bool:
@@ -396,7 +398,7 @@ class Run(View):
     def request_labels(self) -> RequestLabels:
         """The title of its request, and the effects of the two decisions."""
         if self.planned_changes is None or self.approval is None:
-            return RequestLabels(f"{format_count(self.planned, 'operation')} planned", "apply it", "change nothing")
+            return RequestLabels(f"{format_count(self.planned, 'change')} planned", "apply it", "change nothing")
         request = self.approval.request
         return label_request(self.planned_changes, request.holds, spares_renames=request.spares_renames)
 

@@ -234,20 +234,20 @@ def check_committer(
     """
     if require_authentication and not principal.is_proven:
         return OutOfScopeError(
-            f"The destination accepts only authenticated commits, but this commit was made by {principal}.",
-            checked="the committer",
+            f"A verified name is required to submit a plan, but this plan was submitted by {principal}.",
+            checked="the submitter",
             expected="a proven name (require_authentication)",
             found=str(principal),
-            next_action="make a new plan, and commit it with an API token or in the dashboard",
+            next_action="make a new plan, and submit it with an API token or in the dashboard",
             remedy=Remedy.REPLAN,
         ).findings
     if token_sources is not None and source not in token_sources:
         return OutOfScopeError(
-            f"{principal} may not commit plans for source '{source}'.",
-            checked="the sources of the committer's token",
+            f"{principal} may not submit plans for source '{source}'.",
+            checked="the sources of the submitter's token",
             expected=shorten_text(", ".join(token_sources), 300),
             found=source,
-            next_action="make a new plan, and commit it with a token for this source",
+            next_action="make a new plan, and submit it with a token for this source",
             remedy=Remedy.REPLAN,
         ).findings
     return []

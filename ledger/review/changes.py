@@ -170,7 +170,7 @@ def describe_conflict(resource: Resource, conflict: FieldConflict) -> str:
     value, owner_value = conflict.format_values(kind)
     label = f"{format_object(kind, identity)} {escape_name(conflict.field)}"
     if conflict.status == "changed":
-        holder = f", which {escape_name(conflict.owner)} claims" if conflict.owner else ""
+        holder = f", which {escape_name(conflict.owner)} supplies" if conflict.owner else ""
         return f"{label}: was {value} before the run, and is now {owner_value}{holder}"
     return f"{label}: this source has {value}, the owner {escape_name(conflict.owner)} has {owner_value}"
 

@@ -18,7 +18,7 @@ class HeldChanges(NamedTuple):
 
     Attributes:
         label: Such as "source changed".
-        reason: A clause that completes "They are held, because ...".
+        reason: A clause that completes "They wait, because ...".
         changes: The held changes. Empty if the plan does not identify them, as when the writer added the hold.
     """
 
@@ -31,7 +31,7 @@ def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[H
     """Group ``changes`` by hold label, keeping their order. A change with several holds is in several groups."""
     groups = {}
     for label in dict.fromkeys(hold.label for hold in holds):
-        reason = " and ".join(hold.reason for hold in holds if hold.label == label)
+        reason = "; ".join(hold.reason for hold in holds if hold.label == label)
         groups[label] = HeldChanges(label, reason, [])
     for change in changes:
         for cause, keeps_object in list_causes(change):

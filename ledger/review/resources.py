@@ -61,6 +61,8 @@ _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _MAX_EXAMPLES = 3
 _MAX_GROUP_EXCERPT_LINES = 6
 _MAX_REASON_LENGTH = 400
+_MAX_REPEATED_REASONS = 5
+"""If more objects are skipped for the same reason, they share one line."""
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "open": ("Conflicts ({:,}): not applied, because another source owns the field", "bold yellow"),
     "changed": ("Conflicts ({:,}): left alone, because the values have changed since the run", "bold yellow"),
@@ -86,7 +88,8 @@ def print_writes(printer: Printer, resources: Sequence[Resource], *, detail: boo
                 by_kind[resource.kind].append(resource)
             for kind, members in sorted(by_kind.items()):
                 text = Text(f"{SIGNS[action]} {len(members):,} {escape_name(kind)}", style=STYLES[action])
-                printer.add_line(Text.assemble(text, f": {_format_examples(members)}"))
+                names = [format_name(member.identity) for member in members]
+                printer.add_line(Text.assemble(text, f": {_format_examples(names)}"))
         else:
             for resource in sorted(writes, key=lambda item: (item.kind, _get_name_order(item))):
                 _print_write(printer, resource)
@@ -95,10 +98,10 @@ def print_writes(printer: Printer, resources: Sequence[Resource], *, detail: boo
     print_change_groups(printer, resources)
 
 
-def _format_examples(resources: Sequence[Resource]) -> str:
-    names = heapq.nsmallest(_MAX_EXAMPLES, (format_name(item.identity) for item in resources), key=split_numbers)
-    others = len(resources) - len(names)
-    return ", ".join(names) + (f" and {others:,} more" if others else "")
+def _format_examples(names: Sequence[str]) -> str:
+    examples = heapq.nsmallest(_MAX_EXAMPLES, names, key=split_numbers)
+    others = len(names) - len(examples)
+    return ", ".join(examples) + (f" and {others:,} more" if others else "")
 
 
 def _print_write(printer: Printer, resource: Resource) -> None:
@@ -140,17 +143,24 @@ def print_deletes(printer: Printer, resources: Sequence[Resource], *, detail: bo
 
 def print_skipped(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the skipped objects with reasons, grouped by disposition. Omit objects that another section explains."""
-    lines: dict[Disposition | None, list[str]] = defaultdict(list)
+    names_by_reason: dict[Disposition | None, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for resource in resources:
         is_counted_in_problem = resource.has_problem and not detail
         is_explained = is_counted_in_problem or resource.is_skipped_delete or resource.conflicts
         if resource.action == "skip" and not is_explained:
             reason = shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH)
-            lines[resource.disposition].append(f"{format_object(resource.kind, resource.identity)}: {reason}")
+            names_by_reason[resource.disposition][reason].append(format_object(resource.kind, resource.identity))
     for disposition in (None, *reversed(DISPOSITIONS)):  # The section on the causes of problems comes next.
         title = "With a problem" if disposition == "problem" else label_disposition(disposition).capitalize()
-        bullets = _format_bullets(sorted(lines[disposition], key=split_numbers), detail=detail, sign="!")
-        printer.add_section(f"{title} ({len(lines[disposition]):,})", "bold yellow", bullets)
+        count, lines = 0, []
+        for reason, names in names_by_reason[disposition].items():
+            count += len(names)
+            if detail or len(names) <= _MAX_REPEATED_REASONS:
+                lines += [f"{name}: {reason}" for name in names]
+            else:
+                lines.append(f"{_format_examples(names)}: {reason}")
+        bullets = _format_bullets(sorted(lines, key=split_numbers), detail=detail, sign="!")
+        printer.add_section(f"{title} ({count:,})", "bold yellow", bullets)
 
 
 def print_objects_without_row(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
@@ -337,7 +347,7 @@ def print_blocked_deletes(printer: Printer, resources: Sequence[Resource], *, de
     """Print each delete that is skipped, with what blocks it."""
     blocked = sorted((format_object(item.kind, item.identity), item.blocker) for item in resources if item.blocker)
     lines = [f"{name}: {escape_text(blocker)}" for name, blocker in blocked]
-    title = f"Deletes with a problem ({len(lines):,}). These objects stay at the destination."
+    title = f"Deletes with a problem ({len(lines):,}). These objects stay in Infrahub."
     printer.add_section(title, "bold yellow", _format_bullets(lines, detail=detail, sign="!"))
 
 
@@ -354,9 +364,13 @@ def print_executed_deletes(
     removed = _list_removed(deletes)
     lists_all = detail or len(removed) <= SUMMARY_LIMIT
     printer.add_line(
-        Text(f"Objects to delete ({len(removed):,}). The plan removes them from the destination.", style="bold red")
+        Text(f"Objects to delete ({len(removed):,}). The plan removes them from Infrahub.", style="bold red")
     )
-    fields: _ShownFields = "all" if detail else "attributes" if lists_all and with_values else "none"
+    fields: _ShownFields = "none"
+    if detail:
+        fields = "all"
+    elif lists_all and with_values:
+        fields = "attributes"
     for resource in deletes:
         members = [item for item in resource.cascade[1:] if lists_all or item.kind == kind]
         _print_delete(printer, resource, members, indent=4, fields=fields, with_ids=lists_all)
@@ -411,7 +425,7 @@ def _print_delete(
         text = Text(f"- {format_member(item)}", style="red")
         if with_ids:
             text.append(f"  id {escape_name(item.id)}", style="dim")
-        printer.add_line(text.append("  by cascade", style="italic"), indent + 2)
+        printer.add_line(text.append("  deleted with it", style="italic"), indent + 2)
         _print_source_edits(printer, resource, indent=indent + 6, member=item)
         is_nameless = NODE_ID in item.identity and item.kind not in DERIVED_KINDS
         _print_removed_fields(printer, item, indent + 6, "all" if is_nameless else fields)
@@ -549,10 +563,13 @@ def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext
 
 
 def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
-    who = "an approver" if needs_approver(holds) else "a decision by anyone who may commit plans"
-    if approval is None:
-        return f"This plan is held. Once committed, it waits for {who}."
-    return f"This plan waits for {who}." if approval.state == "waiting" else f"This plan waited for {who}."
+    is_under_rule = needs_approver(holds)
+    awaited = "an approver" if is_under_rule else "confirmation"
+    if approval is not None and approval.state != "waiting":
+        return f"This plan waited for {awaited}."
+    verb = "must wait" if approval is None else "waits"
+    advice = "" if is_under_rule else " Anyone who may run the sync can confirm it."
+    return f"This plan {verb} for {awaited}.{advice}"
 
 
 def _describe_request(approval: Approval, successor: str | None) -> Iterator[str]:
@@ -561,7 +578,7 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
     for warning in approval.request.warnings:
         yield f"Note that {warning}."
     if decision := approval.decision:
-        grant = "Approved" if approval.request.needs_approver else "Accepted"
+        grant = "Approved" if approval.request.needs_approver else "Confirmed"
         verdict = "Rejected" if approval.rejection else grant
         yield f"{verdict}{' in part' if decision.targets else ''} by {decision.principal}: {decision.reason}"
     if approval.lifted:
@@ -588,10 +605,10 @@ def _group_by_cause(
             ending = "."
         else:
             ending = ". This concerns the whole plan."
-        yield f"Held ({label}), because {reason}{ending}", held
+        yield f"Waiting ({label}), because {reason}{ending}", held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield "Held only because they depend on one of the changes above:", dependents
+        yield "Waiting only because they depend on one of the changes above:", dependents
 
 
 def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:

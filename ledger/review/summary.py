@@ -130,7 +130,7 @@ def print_stale(printer: Printer, findings: Sequence[Finding]) -> None:
 def print_waivers(printer: Printer, waivers: Sequence[str]) -> None:
     """Print the checks that the committer has waived, if any."""
     lines = [Text(f"!! {waiver}", style="yellow") for waiver in waivers]
-    printer.add_section("Checks that the committer has waived", "bold yellow", lines)
+    printer.add_section("Checks that the submitter has waived", "bold yellow", lines)
 
 
 def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:
@@ -364,7 +364,7 @@ def print_selected(printer: Printer, objects: Sequence[SelectedObject]) -> None:
         return
     printer.add_line(Text("Named objects", style="bold"))
     for item in objects:
-        node = f", node {escape_name(item.node_id)}" if item.node_id else ""
+        node = f", id {escape_name(item.node_id)}" if item.node_id else ""
         printer.add_line(Text(item.label + node), 2)
         outcome = label_disposition(item.disposition) if item.outcome == "skipped" else item.outcome.replace("_", " ")
         printer.add_line(Text.assemble((outcome, "bold"), f": {item.reason}"), 4)

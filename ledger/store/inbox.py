@@ -307,7 +307,7 @@ class InboxQueries:
 
 def _build_freeze_refusal(commit: PlanCommit) -> PlanRefused:
     error = CommitDuringFreezeError(
-        f"{commit.binding} was frozen when the commit arrived.",
+        f"{commit.binding} was frozen when the plan was submitted.",
         checked=f"the destination of run {commit.run_id}",
         expected="a destination that is not frozen",
         found="a freeze",

@@ -287,11 +287,11 @@ class SyncStatus(BaseModel):
     def redact(self) -> Self:
         """Return a copy without the texts of its error, problems and warnings, which may quote a server or a source."""
         texts = {
-            "error": self.error and "The last pass failed.",
+            "error": self.error and "The last sync failed.",
             "problems": tuple(problem.redact() for problem in self.problems),
             "grace": self.grace.redact(),
             "unmapped": None,
-            "warnings": ("The last pass had warnings.",) if self.warnings else (),
+            "warnings": ("The last sync had warnings.",) if self.warnings else (),
         }
         return self.model_copy(update=texts)
 

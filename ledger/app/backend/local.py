@@ -129,7 +129,7 @@ class LocalBackend:
         committed = commit is not None and commit.plan_checksum == manifest.plan_checksum
         if commit is not None and not committed:  # Do not show another plan's approval request in this review.
             self.context.reporter.warning(
-                f"A different plan has already been committed as run {manifest.run_id}. Plan again to get a new ID."
+                f"A different plan has already been submitted as run {manifest.run_id}. Plan again to get a new ID."
             )
         stale = await find_staleness(ledger, row.id, manifest)
         review = ReviewContext(stale=stale, committed=committed, position=row.head_position)

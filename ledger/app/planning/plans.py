@@ -234,6 +234,6 @@ async def _explain_incomplete_read(
     if run_id is None:
         return error
     return IncompleteExtractionError(
-        f"Run {run_id} changed the destination while it was being read. {error.message}",
+        f"Run {run_id} changed Infrahub while it was being read. {error.message}",
         next_action=f"plan again when run {run_id} has ended (`apply-ledger runs show {run_id}`)",
     )

@@ -259,7 +259,8 @@ async def _report_paused_syncs(context: Context, plan: Plan, row: BindingRow) ->
     for sync in await ledger.syncs.list_all():
         if sync.schedule and (sync.source, sync.binding_id) == (source, row.id):
             context.reporter.info(
-                f"Applying this plan pauses the sync '{sync.name}', which would otherwise undo the revert."
+                f"Applying this plan pauses the sync '{sync.name}', which would otherwise undo the revert. "
+                f"After you have corrected the source, continue with `apply-ledger syncs unpause {sync.name}`."
             )
 
 

@@ -47,7 +47,7 @@ async def check_unknown_outcomes(context: Context, destination: DestinationSetti
 
 async def _wait_for_checks(context: Context, row: BindingRow) -> None:
     ledger = await context.get_ledger()
-    context.reporter.info(f"Waiting for the writer to check the outcome of an earlier request to {row.binding}.")
+    context.reporter.info(f"Waiting until an earlier write has been checked in {row.binding}.")
     deadline = time.monotonic() + row.settle_for + _WORKER_SECONDS
     while await ledger.events.list_unchecked_writes(row.id):
         if time.monotonic() > deadline:

@@ -197,7 +197,7 @@ def require_one_plan(context: Context, run_id: str, committed: Collection[str]) 
         checksums |= list_saved_checksums(context.settings.cache_dir, run_id)
     if len(checksums) > 1:
         raise UsageError(
-            f"Different plans have been saved or committed as run {run_id}.",
+            f"Different plans have been saved or submitted as run {run_id}.",
             next_action="add --expected-checksum with the checksum of the plan that you have reviewed",
         )
 
@@ -249,7 +249,7 @@ def _resolve_names(names: Sequence[str], plan: PlanArtifact, run: str) -> list[T
             raise UsageError(
                 f"The plan changes no object named {index.with_close_match(name)}.",
                 next_action=f"use a name or an id from `apply-ledger show {run}`; "
-                "for a cascaded delete, name the object whose deletion causes the cascade",
+                "for a component, such as a port, name the object that it is deleted with",
             )
         if len(matches) > 1:
             choices = ", ".join(f"{item.target} ({item.action or 'release'} {item.kind})" for item in matches)
@@ -285,9 +285,9 @@ async def _explain_missing_pass(ledger: Ledger, binding_id: int, source: str, pl
         is_same_source = (sync.binding_id, sync.source) == (binding_id, source)
         if is_same_source and sync.last_check is not None and sync.last_check > planned_at:
             if sync.error and sync.error_code != FailureCause.PERMISSION_DENIED:  # That pass has read the source.
-                return f"The last pass of {sync.name} failed after the request was planned"
+                return f"The sync {sync.name} has failed since the request was planned"
             checked_at = sync.last_check
     unfrozen_at = await ledger.freezes.get_unfrozen_at(binding_id)
     if unfrozen_at is not None and unfrozen_at > checked_at:
-        return f"No pass of {source} has run since the freeze"
+        return f"The sync of {source} has not run since the freeze"
     return None

@@ -110,13 +110,11 @@ class RunWaiter:
             outcome = await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
         except LeaseHeldError as error:
             if "host" in error.facts:
-                notice = f"The writer on {error.facts['host']} (running since {error.facts['since']}) applies this run."
-                self._notify(
-                    notice, f" If that writer stops, this process takes over in {error.facts['seconds']:.0f} s."
-                )
+                notice = f"A process on {error.facts['host']} (running since {error.facts['since']}) applies this run."
+                self._notify(notice, f" If that process stops, this one takes over in {error.facts['seconds']:.0f} s.")
             return False
         except (FencedError, LeaseLostError, LeaseExpiringError) as error:
-            self._notify(f"Waiting for the next writer. {error.message}")
+            self._notify(f"Waiting for another process to continue this run. {error.message}")
             return False
         return outcome.run is not None
 

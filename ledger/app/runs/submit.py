@@ -57,7 +57,7 @@ _UNSTORABLE = re.compile("[\0\ud800-\udfff]")
 
 _RETRY_OBSTACLES: Mapping[inbox.RetryObstacle, str] = {
     "stopped": "the run was stopped",
-    "later_commit": "a revert or another plan for the same source was committed later",
+    "later_commit": "a revert or another plan for the same source was submitted later",
     "paused": "its sync is paused",
     "later_pass": "its source has been synced again in the meantime",
 }
@@ -251,7 +251,7 @@ async def refuse_if_superseded(runs: RunQueries, binding_id: int, run_id: str) -
             checked=f"the state of run {run_id}",
             expected="a run that can still start",
             found="superseded",
-            next_action=f"review its successor with `apply-ledger show {run.successor}`",
+            next_action=f"review the newer run with `apply-ledger show {run.successor}`",
         )
 
 
@@ -319,7 +319,7 @@ async def select_run_binding(context: Context, run_id: str, target: Target) -> B
     if context.sources is not None:
         commit = await (await context.get_ledger()).inbox.get_run_commit(row.id, run_id)
         if commit is None:  # Another source could commit it before the caller's command arrives.
-            raise NotFoundError(f"Run {run_id} was not committed to {row.binding}.", next_action="check the run's ID")
+            raise NotFoundError(f"Run {run_id} was not submitted to {row.binding}.", next_action="check the run's ID")
         context.require_source(commit.source)
     return row
 
@@ -338,7 +338,7 @@ async def match_run_binding(context: Context, run_id: str, target: Target) -> Bi
             matches.append(row)
     if len(matches) == 1:
         return matches[0]
-    message = f"Run {run_id} was committed to {' and '.join(str(row.binding) for row in rows)}"
+    message = f"Run {run_id} was submitted to {' and '.join(str(row.binding) for row in rows)}"
     if not matches:
         message += f", not to {url or 'any url'} [{target.branch or 'any branch'}]"
     raise UsageError(f"{message}.", next_action="name the run's destination with --url and --branch")

@@ -667,7 +667,7 @@ class Pass:
         for run_id in status.waiting_runs:
             if held_run is None or run_id != held_run.run_id:
                 self.context.reporter.info(
-                    f"Changes of an earlier pass still wait for a decision. See `apply-ledger show {run_id}`."
+                    f"Changes of an earlier sync still wait for a decision. See `apply-ledger show {run_id}`."
                 )
 
     # Asking and committing

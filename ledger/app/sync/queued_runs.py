@@ -29,7 +29,7 @@ from producers.config.model import LoadedConfiguration
 
 
 class PassInterruptedError(ApplyLedgerError):
-    """A pass was interrupted while it waited for an earlier run. It has committed nothing."""
+    """A pass was interrupted while it waited for an earlier run. It has submitted nothing."""
 
     exit_code = ExitCode.INTERRUPTED
 
@@ -64,13 +64,13 @@ async def wait_for_queued_runs(
             queued_runs = status.queued_runs
             if wait.is_interrupted:
                 raise PassInterruptedError(
-                    f"The sync was interrupted while it waited for run {run_id}, and has committed nothing.",
+                    f"The sync was interrupted while it waited for run {run_id}, and has submitted nothing.",
                     next_action="sync again; the interruption did not stop the earlier run",
                 )
             if queued_runs and give_up.is_set():
                 raise UnavailableError(
                     f"The earlier run {queued_runs[0]} of {source.name} did not end within {wait.timeout:g} s, "
-                    "so this sync has committed nothing.",
+                    "so this sync has submitted nothing.",
                     next_action=f"sync again later; `apply-ledger runs show {queued_runs[0]}` shows its progress",
                 )
     finally:

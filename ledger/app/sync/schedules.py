@@ -39,7 +39,7 @@ async def trigger_sync(context: Context, name: str, *, retry: bool = True) -> Sy
     """
     status = await _control(context, name, "retry" if retry else "trigger")
     if status.freeze:
-        context.reporter.warning(f"{status.freeze.describe()} The pass starts when the freeze ends.")
+        context.reporter.warning(f"{status.freeze.describe()} The sync starts when the freeze ends.")
     if not status.served:
         context.reporter.warning(describe_unserved(name, is_remote=context.is_on_behalf))
     return status

@@ -221,7 +221,7 @@ class Shortcut:
             reason = await self._find_change(saved, revisions, reader, watch)
             if reason is None and await self._follow_destination(saved, revisions, reader, watch):
                 return saved.plan
-            self.context.reporter.info(f"Planning, because {reason or 'the destination has changed'}.")
+            self.context.reporter.info(f"Planning, because {reason or 'Infrahub has changed'}.")
         # The planner reuses listings by these revisions. If they were older than its view of the ledger, the writes of
         # a run in between would seem to have been undone.
         watch.forget_kinds()
@@ -277,7 +277,7 @@ class Shortcut:
             revisions.deployment_id != saved.revisions.deployment_id
             or watch.schema.hash != saved.destination.schema_hash
         ):
-            return "the destination has changed"
+            return "Infrahub has changed"
         rules = saved.build_rules(watch.schema)
         if await self._has_ledger_changed(saved, revisions, rules) or await self._has_request_ended(saved.plan):
             return "the ledger has changed"
@@ -287,7 +287,7 @@ class Shortcut:
         if reason := await self._find_due_work(saved):
             return reason
         if self.may_release and saved.plan.held_part is not None:
-            return "changes are held"
+            return "changes are waiting"
         if not any(part.run_dir.is_dir() for part in saved.plan.parts):
             return "the last plan has been removed"
         return None

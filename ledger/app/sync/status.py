@@ -53,6 +53,6 @@ def describe_unserved(name: str, *, is_remote: bool) -> str:
     if is_remote:
         return "No worker runs this schedule. Ask the ledger's administrator to start one, or to retire the sync."
     return (
-        "No worker runs this schedule. Start `apply-ledger work`, "
+        "No worker runs this schedule. Start `apply-ledger up` or `apply-ledger work`, "
         f"or retire the sync with `apply-ledger syncs forget {name}`."
     )

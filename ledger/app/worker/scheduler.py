@@ -137,12 +137,12 @@ class Scheduler:
             if status.applying:  # A long run is not a failure. The pass is repeated after the run.
                 return PassEnd.REPEAT
             error = UnavailableError(
-                f"The pass did not end within {entry.timeout:g} s.",
+                f"The sync did not end within {entry.timeout:g} s.",
                 next_action="check the source, or raise the sync's timeout",
             )
         except OSError as exc:
             error = UnavailableError(
-                f"The pass could not start: {exc.strerror}.", next_action="check the worker's resource limits"
+                f"The sync could not start: {exc.strerror}.", next_action="check the worker's resource limits"
             )
         else:
             if code in (PassEnd.FINISHED, PassEnd.FAILED):
@@ -150,7 +150,7 @@ class Scheduler:
             if code in (PassEnd.REPEAT, -signal.SIGALRM, -signal.SIGTERM):  # SIGALRM ends a pass that lost its lease.
                 return PassEnd.REPEAT
             error = UnavailableError(
-                f"The pass ended unexpectedly with status {code}.",
+                f"The sync ended unexpectedly with status {code}.",
                 next_action="check the worker's log and memory limit",
             )
         await record_sync_error(self._context, entry.name, error)
