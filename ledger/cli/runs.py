@@ -217,7 +217,7 @@ def _format_activity(run: Run) -> Iterator[Text]:
         link = f" · Proposed Change ({run.proposal.label}): {run.proposal.url}" if run.proposal.url else ""
         yield Text(shorten_text(f"  on branch {run.proposal.branch}") + link)
     if run.status == "running" and run.writer is not None:
-        line = f"  writer: {shorten_text(run.writer.host or '?')}, since {format_time(run.writer.since)}"
+        line = f"  running on {shorten_text(run.writer.host or '?')}, since {format_time(run.writer.since)}"
         if run.progress is not None:
             line += f" · {format_rate(run.progress.operations_per_second)}/s,"
             line += f" about {run.progress.remaining_seconds:,} s to go"

@@ -132,7 +132,7 @@ async def test_review_lists_everything_that_disappears(scene: Scene) -> None:
         return output.getvalue()
 
     for text in (render(), render(detail=True), render(kind="LabPort")):
-        assert f"- LabPort 'manual'  id {scene.ids['manual']}  by cascade" in text
+        assert f"- LabPort 'manual'  id {scene.ids['manual']}  deleted with it" in text
         assert all(part in text for part in ("removing 3 objects", "- cascade", "key: not restorable"))
         assert not any(part in text for part in ("not delete them", "never executed", "Nothing to write", "hunter2"))
     assert 'note: was "by hand"' in render(detail=True)
@@ -250,6 +250,34 @@ async def test_history_of_a_host_has_its_ports_also_from_an_export(scene: Scene,
     for output in ("table", "ndjson", "csv", "html"):
         assert "by hand" in await command.run("history", "sw1", *branch, "--output", output)
     assert "eth0" not in await command.run("history", "ams", *branch)
+
+
+@pytest.mark.slow
+async def test_deleted_object_has_one_line_unless_verbose(scene: Scene, command: CommandOnLedger) -> None:
+    await scene.apply("second", scene.delete)
+    history = ("history", "--branch", scene.real.branch)
+    changes = json.loads(await command.run(*history, "--output", "json"))
+    fields = [change for change in changes if change["action"] == "delete"]
+    deleted_ids = {change["node_id"] for change in fields}
+    assert len(fields) > len(deleted_ids) > 1
+
+    verbose = await command.run(*history, "--verbose")
+    assert (verbose.count("  delete  "), "by hand" in verbose) == (len(fields), True)
+    assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
+
+    command.monkeypatch.setattr("ledger.audit.changes.PAGE_SIZE", 1)  # The fields of an object span several pages.
+    assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
+    command.monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
+
+
+@pytest.mark.slow
+async def test_history_of_an_object_has_its_id_and_events_if_verbose(scene: Scene, command: CommandOnLedger) -> None:
+    await scene.apply("second", scene.delete)
+    history = ("history", "sw1", "--branch", scene.real.branch)
+    plain, verbose = await command.run(*history), await command.run(*history, "--verbose")
+    for detail in (scene.ids["sw1"], "position", "(event "):
+        assert (detail in plain, detail in verbose) == (False, True), detail
 
 
 @pytest.mark.slow

@@ -112,7 +112,7 @@ def test_invalid_bound_is_usage_error() -> None:
 
 async def test_date_without_dashes_is_not_taken_for_a_position(ledger: Ledger, row: BindingRow) -> None:
     for resolve in (resolve_lower_bound, resolve_upper_bound):
-        with pytest.raises(UsageError, match="no position 20261129"):
+        with pytest.raises(UsageError, match="no event 20261129"):
             await resolve(ledger, row, parse_bound("20261129", option="--at"))
 
 

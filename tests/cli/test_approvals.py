@@ -48,7 +48,7 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
 
     # On a host without the destination's token, the run is only queued.
     elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty"), "INFRAHUB_API_TOKEN": ""}
-    assert "Held (approval rule), because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
+    assert "(approval rule), because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
     assert (cli.read(0, *approve, **approver, **elsewhere)["state"], cli.mutations()) == ("approved", 3)
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
@@ -134,7 +134,7 @@ def test_run_is_named_by_an_ending_among_saved_plans_and_committed_runs(
     ending = waiting[-7:]
     assert waiting in cli.expect(0, "show", f"tags/{ending}")
     assert cli.read(0, "replay", "--run", ending)[0]["run_id"] == waiting
-    assert "has not been committed" in cli.expect(1, "runs", "show", f"other/{ending}")
+    assert "has been submitted" in cli.expect(1, "runs", "show", f"other/{ending}")
 
     elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "elsewhere")}
     (cli.folder / f"elsewhere/other/20200101T0000-0{ending}/plan").mkdir(parents=True)

@@ -23,9 +23,14 @@ pytestmark = pytest.mark.slow
 
 _EXAMPLE = ROOT / "examples/spreadsheets"
 _WAITING_RUN = re.compile(r"next: apply-ledger approve (\S+)")
+_INTERNAL_TERM = re.compile(
+    r"\b(peers?|operations?|commit\w*|guards?|held|accepted|checksums?|positions?|row ids?|endpoints?)\b", re.IGNORECASE
+)
 
 
-def follow_tutorial(cli: CommandLine) -> None:
+def follow_tutorial(cli: CommandLine) -> list[str]:
+    """Run and check the commands of the tutorial, and return what each has printed."""
+    outputs = []
     sheets = [path.read_text() for path in (cli.folder / "inventory").iterdir()]
     waiting_run = ""
     for language, text in list_blocks("from-spreadsheets.md"):
@@ -40,15 +45,24 @@ def follow_tutorial(cli: CommandLine) -> None:
             check_output(printed, shown)
             if match := _WAITING_RUN.search(printed):
                 waiting_run = match[1]
+                outputs.append(cli.expect(0, "status"))
+            outputs.append(printed)
+    return outputs
 
 
-def test_tutorial_prints_what_it_shows(cli: CommandLine, private_cli_database: Path) -> None:
+def test_tutorial_prints_what_it_shows_without_internal_terms(cli: CommandLine, private_cli_database: Path) -> None:
     extension = _EXAMPLE / "cable-labels.yml"
     assert f"--extension {extension.relative_to(ROOT)}" in (ROOT / "Makefile").read_text()
     schema = apply_extension(json.loads(SCHEMA.read_bytes()), yaml.safe_load(extension.read_text()))
     shutil.copytree(_EXAMPLE, cli.folder, dirs_exist_ok=True)
 
     with RunningSandbox(schema, token=TOKEN) as sandbox:
-        follow_tutorial(replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database))
+        cli = replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database)
+        outputs = follow_tutorial(cli)
         assert sandbox.store.count("DcimDevice") == 3
         assert sandbox.store.count("DcimCable") == 2
+        for command in ("status", "history", "history dist01", "history sw02", "sync -h", "status -h", "history -h"):
+            outputs.append(cli.expect(0, *command.split()))
+
+    lines = "".join(outputs).splitlines()
+    assert [line for line in lines if _INTERNAL_TERM.search(line)] == []

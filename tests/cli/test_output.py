@@ -242,10 +242,10 @@ def _operation(ordinal: int, *outcomes: str) -> dict[str, Any]:
 @pytest.mark.parametrize(
     ("changes", "head", "line"),
     [
-        ({"state": "open", "running": True, "writer": WRITER}, "running  run ", "writer: there, since"),
-        ({"state": "open", "running": True}, "stalled  run ", "no active writer"),
-        ({"running": True, "writer": WRITER}, "running (previously stopped)  run ", "writer: there"),
-        ({"running": True}, "stalled (previously stopped)  run ", "no active writer"),
+        ({"state": "open", "running": True, "writer": WRITER}, "running  run ", "on there, since"),
+        ({"state": "open", "running": True}, "stalled  run ", "nothing is applying"),
+        ({"running": True, "writer": WRITER}, "running (previously stopped)  run ", "on there"),
+        ({"running": True}, "stalled (previously stopped)  run ", "nothing is applying"),
     ],
 )
 def test_open_run_is_stalled_without_writer(
@@ -262,7 +262,8 @@ def test_abandoned_operation_is_shown_as_possibly_written(
 ) -> None:
     marker = {"in_flight": {"run_id": "run-1", "ordinal": 7073, "attempt": 2}}
     stalled = " ".join(_render(capsys, state="open", running=True, **marker))
-    assert "in flight: operation 7,073, attempt 2; it may have been written, but is counted as not attempted" in stalled
+    assert "7,073, attempt 2; Infrahub may have saved it" in stalled
+    assert "counted as not attempted" in stalled
     assert "in flight" not in " ".join(_render(capsys, state="open", running=True, writer=WRITER, **marker))
 
 

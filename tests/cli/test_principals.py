@@ -56,7 +56,7 @@ def test_claims_are_marked_and_a_release_is_no_approval(cli: CommandLine) -> Non
     branch = ("--branch", cli.branch)
     for command in (("history", "BuiltinTag", "c", *branch), ("runs", "show", run_id)):
         output = cli.expect(0, *command)
-        assert all(text in output for text in ('by "ada (token)" (unverified)', "accepted", "by grace (unverified)"))
+        assert all(text in output for text in ('by "ada (token)" (unverified)', "confirmed", "by grace (unverified)"))
         assert "approved" not in output
 
     cli.expect(0, "export", "export", *branch)

@@ -76,7 +76,8 @@ def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) ->
     result = answer(cli, "yy", *SYNC[:-1], "--prune")
     assert (result.returncode, result.stderr.count("[y/N]"), cli.mutations()) == (7, 1, 5)
     assert ": 2 to update." in result.stdout
-    assert "Once committed" not in answer(cli, "y", *SYNC[:-1], "--prune").stdout  # It already waits.
+    assert "must wait for an approver" in result.stdout
+    assert "must wait" not in answer(cli, "y", *SYNC[:-1], "--prune").stdout  # It already waits.
 
 
 @pytest.mark.slow
@@ -88,7 +89,7 @@ def test_second_question_does_not_release_other_changes_than_it_shows(cli: Comma
     with mock.patch("producers.planner.triage.earlier_changes._find_duplicate", return_value=waiting):
         cli.source(*make_tags("a"))
         result = answer(cli, "yy", *SYNC[:-1], "--prune")
-    assert (result.returncode, "held changes to" in result.stderr, cli.mutations()) == (7, False, 5)
+    assert (result.returncode, "waiting changes to" in result.stderr, cli.mutations()) == (7, False, 5)
 
 
 @pytest.mark.parametrize(("options", "code", "mutations"), [((), 7, 1), (("--prune",), 0, 2)])

@@ -151,7 +151,7 @@ def test_unrecognised_events_are_counted_once() -> None:
 def test_only_a_commit_may_have_an_invalid_body() -> None:
     log = EventLog()
     log.append("plan.committed", {"commit": {"run_id": RUN}})
-    assert (_fold(log).commit, _fold(log).title) == (None, "invalid commit: no changes")
+    assert (_fold(log).commit, _fold(log).title) == (None, "invalid submission: no changes")
     log.append("run.started", {"nonsense": 1})
     with pytest.raises(TamperingError, match="Event 2 "):
         _fold(log)
@@ -209,7 +209,7 @@ def test_timeline_says_who_did_what_and_where() -> None:
     [
         ({"created": 1200, "updated": 27}, "tags: 1,200 created, 27 updated"),
         ({"created": 0, "deleted": 3, "reverts": "run-1"}, "tags (revert): 3 deleted"),
-        ({"created": 0, "applied": 0}, "tags: 3 operations planned"),
+        ({"created": 0, "applied": 0}, "tags: 3 changes planned"),
         ({"created": 0, "applied": 0, "skipped": 3}, "tags: no changes"),
     ],
 )

@@ -442,7 +442,7 @@ async def test_second_question_says_that_held_changes_will_be_proposed(site: Ins
     write(site, "a")
     arguments = (*SYNC[:-1], "--prune", "--propose")
     result = run_main(arguments, cwd=site.cli.folder, env=site.cli.environment, stdin="n", terminal=True)
-    assert "Propose these held changes" in result.stderr
+    assert "Propose these waiting changes" in result.stderr
 
 
 async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Installation) -> None:
@@ -566,7 +566,7 @@ async def test_plain_sync_proposes_if_the_destination_says_so(site: Installation
     write(site, "ab")
     second = site.cli.expect(0, *SYNC)
     assert f"is still open: {link}" in second
-    assert "1 more change is held" in second
+    assert "plan 1 more change" in second
     assert link in site.cli.expect(0, "syncs")
     [run] = json.loads(site.cli.run("runs", "--output", "json").stdout)
     assert link in site.cli.expect(0, "runs", "show", run["run_id"])

@@ -107,7 +107,7 @@ def test_id_of_a_reviewed_plan_does_not_approve_another_plan(scene: Scene) -> No
 
     with_plan = {"INFRAHUB_SYNC_CACHE_DIR": str(scene.ada.folder / "runs")}
     review = scene.grace.expect(0, "show", run_id, **with_plan)
-    assert "A different plan has already been committed" in review
+    assert "A different plan has already been submitted" in review
     assert "apply-ledger approve" not in review
     assert "Different plans" in scene.grace.expect(64, "approve", run_id, *REASON, **with_plan)
     assert "different checksum" in scene.grace.expect(3, "approve", run_id, *REASON, *scene.honest_checksum)
@@ -124,7 +124,7 @@ def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan
         review = grace.expect(0, "show", run_id, INFRAHUB_SYNC_CACHE_DIR=str(cache / "runs"))
         assert f"destination {grace.sandbox.url} [{other}] planned for" in " ".join(review.split())
         assert "allows a stale plan" in review
-        assert "made for a different destination" in review
+        assert "made for another server or branch" in review
     suggested = shlex.split(review.partition("apply-ledger approve")[2].partition("(")[0])
     approve = ("approve", run_id, *REASON)
     assert f"--branch {other}" in grace.expect(64, *approve, *scene.hostile_checksum)

@@ -177,9 +177,9 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> RemoteTe
         ("approve {waiting} --reason x --expected-checksum abc", 64, "64 hexadecimal digits"),
         ("approve {applied} --reason x", 1, "not waiting"),
         ("reject {waiting} --reason x --only nothing", 64, "changes no object"),
-        ("resume {failed} --url http://elsewhere.example", 64, "was committed to"),
+        ("resume {failed} --url http://elsewhere.example", 64, "was submitted to"),
         ("revert {waiting}", 64, "never started"),
-        ("stop nothing", 1, "has not been committed"),
+        ("stop nothing", 1, "No run nothing"),
     ],
 )
 def test_reports_and_mistakes_are_the_same(

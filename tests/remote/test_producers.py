@@ -262,7 +262,7 @@ def test_applied_plan_is_shown_without_its_files(producer: CommandLine) -> None:
 
 
 def test_mistakes_have_the_same_messages_and_exit_codes(producer: CommandLine) -> None:
-    assert "has not been committed" in producer.expect(1, "runs", "show", "nothing")
+    assert "has been submitted" in producer.expect(1, "runs", "show", "nothing")
     assert "no saved plan" in producer.expect(1, "show", "nothing")
     planned = producer.plan()
     (Path(planned["run_dir"]) / "plan/claims.jsonl").write_text("")
@@ -379,7 +379,7 @@ def test_sync_gives_up_while_an_earlier_run_is_running(remote: CommandLine) -> N
     try:
         remote.expect(8, *SYNC, "--wait-timeout", "0")
         remote.source(*make_tags("abc"))
-        assert "has committed nothing" in remote.expect(8, *SYNC, "--wait-timeout", "0")
+        assert "submitted nothing" in remote.expect(8, *SYNC, "--wait-timeout", "0")
     finally:
         remote.sandbox.faults.clear()
     assert remote.sync()["run"]["updated"] == 3

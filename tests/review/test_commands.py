@@ -145,5 +145,5 @@ def test_incomplete_read_names_concurrent_run(cli: CommandLine, monkeypatch: pyt
     assert process is not None
     process.communicate(timeout=60)
     assert result.returncode == 3
-    assert f"Run {first['run_id']} changed the destination while it was being read." in result.stderr
+    assert f"Run {first['run_id']} changed Infrahub while it was being read." in result.stderr
     assert f"Plan again when run {first['run_id']} has ended" in result.stderr

@@ -72,9 +72,9 @@ def test_dashboard_has_the_same_order(saved: SavedPlan) -> None:
 
 
 def test_detail_and_a_kind_name_the_members_of_cascades(saved: SavedPlan) -> None:
-    assert capture(render_changes, saved, detail=True).count("by cascade") == 49
-    assert capture(render_review, saved, detail=True).count("by cascade") == 49
-    assert capture(render_review, saved, kind="Port").count("by cascade") == 48
+    assert capture(render_changes, saved, detail=True).count("deleted with it") == 49
+    assert capture(render_review, saved, detail=True).count("deleted with it") == 49
+    assert capture(render_review, saved, kind="Port").count("deleted with it") == 48
 
 
 @pytest.mark.rules("G12")

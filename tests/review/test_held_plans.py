@@ -27,9 +27,9 @@ def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None
     saved = read_saved_plan(tmp_path)
 
     assert (
-        "waits for a decision by anyone who may commit plans. "
-        "Held (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
-        "Held only because they depend on one of the changes above: + LabHost 'needy'"
+        "can confirm it. "
+        "Waiting (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
+        "Waiting only because they depend on one of the changes above: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())
     listing = ChangeList(operations, coverage)
     causes = [listing.build_change(item).hold for item in listing.filter("", None, None)]
@@ -49,9 +49,9 @@ def test_each_cause_names_its_changes_although_a_rule_holds_them_all(tmp_path: P
     write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
 
     assert (
-        "Held (approval rule), because a rule says so: + LabHost 'sw1' + LabHost 'sw2' "
-        "Held (similar key), because it looks like another: + LabHost 'sw2' "
-        "Held (ledger behind), because events are lost. This concerns the whole plan."
+        "Waiting (approval rule), because a rule says so: + LabHost 'sw1' + LabHost 'sw2' "
+        "Waiting (similar key), because it looks like another: + LabHost 'sw2' "
+        "Waiting (ledger behind), because events are lost. This concerns the whole plan."
     ) in " ".join(render_markdown(read_saved_plan(tmp_path)).split())
     listing = ChangeList(operations, coverage)
     examples = [summary.examples for summary in listing.summarise_holds(holds)]

@@ -373,7 +373,7 @@ async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, p
         status = await site.sync()
         assert (status.state, status.warnings) == ("in_sync", (warning,))
     async with served(private_dsns) as server:
-        for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last pass had warnings.")):
+        for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last sync had warnings.")):
             async with visitor(server, role) as user:
                 assert "1 warning" in (await user.get("/")).text
                 assert text in (await user.get(f"/syncs/{NAME}")).text
@@ -434,7 +434,9 @@ def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None
     cli = site.cli
     assert "No worker runs this schedule" in cli.expect(0, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "pause", NAME, "--reason", "freeze", "--actor", "ada")
-    assert f"{NAME}: Paused by ada (unverified). freeze" in cli.expect(0, "syncs")
+    status = cli.expect(0, "status")
+    assert "Paused by ada (unverified): freeze" in status
+    assert f"apply-ledger syncs unpause {NAME}" in status
     assert cli.expect(0, "syncs", "-o", "json", NAME).startswith("{")
     assert f"syncs unpause {NAME}" in cli.expect(1, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "unpause", NAME)
@@ -551,4 +553,4 @@ async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: 
         assert (await webhook.post(f"{path}/trigger")).status_code == 409
         assert (await operator.post(f"{path}/unpause")).json()["triggered"]
         await record_sync_error(site.context, NAME, ApplyLedgerError("internal detail", next_action="wait"))
-        assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."
+        assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last sync failed."

@@ -42,7 +42,7 @@ async def test_correction_is_written_after_the_queued_mistake(site: Installation
 
 async def test_pass_that_gives_up_commits_nothing_and_leaves_the_run_queued(site: Installation) -> None:
     await site.queue()
-    with pytest.raises(UnavailableError, match="has committed nothing"):
+    with pytest.raises(UnavailableError, match="submitted nothing"):
         await site.app.sync("config.yml", wait=WaitOptions(timeout=0, may_write=False))
     stop = asyncio.Event()
     stop.set()
@@ -60,7 +60,7 @@ async def test_sync_is_pending_after_its_correction_gave_up(
 ) -> None:
     async def give_up_correction() -> None:
         site.write()
-        with pytest.raises(UnavailableError, match="has committed nothing"):
+        with pytest.raises(UnavailableError, match="submitted nothing"):
             await site.app.sync("config.yml", wait=WaitOptions(timeout=0, may_write=False))
 
     async def wait_after_correction(*arguments: Any) -> Run:
@@ -91,7 +91,7 @@ async def test_ctrl_c_leaves_no_unknown_outcome_in_the_earlier_run(
     await site.queue()
     with monkeypatch.context() as patched:
         patched.setattr("ledger.app.runs.local_writer.RunWaiter.observe", interrupt)
-        assert "has committed nothing" in site.cli.expect(ExitCode.INTERRUPTED, *SYNC)
+        assert "submitted nothing" in site.cli.expect(ExitCode.INTERRUPTED, *SYNC)
     assert (await site.get_status()).state == "syncing"
     assert (site.cli.sync()["outcome"], site.cli.mutations()) == ("unchanged", 3)
 

@@ -170,7 +170,7 @@ async def test_failed_refresh_keeps_the_page_and_marks_it_stale(window: Monitore
     await window.open(PAGES["run-waits"])
     await page.route("**/runs/run-waits*", lambda route: route.fulfill(status=503, body="down"))
     await expect(page.get_by_text("these figures may be out of date")).to_be_visible()
-    await expect(page.locator("h1")).to_contain_text("1 operation planned")
+    await expect(page.locator("h1")).to_contain_text("1 change planned")
     await page.unroute_all()
     await expect(page.get_by_text("these figures may be out of date")).to_be_hidden()
 

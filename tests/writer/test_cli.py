@@ -106,5 +106,9 @@ async def test_waiting_process_writes_only_when_no_other_does(harness: Harness, 
         harness.at_failpoint[Failpoint.BEFORE_ADMISSION] = lose_lease
     await waiting
 
-    assert [" ".join(notice.split()[:3]) for notice in notices] == ["The worker on", "The writer on", "Waiting for the"]
+    assert [" ".join(notice.split()[:3]) for notice in notices] == [
+        "The worker on",
+        "A process on",
+        "Waiting for another",
+    ]
     assert (await harness.steps())[-1] == "run.applied"
