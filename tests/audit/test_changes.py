@@ -380,7 +380,7 @@ async def test_report_lists_what_was_refused_or_rejected(recording: Recorder) ->
     )
 
     text = (await read_report(ledger))["refusals"]
-    assert "Refused by the writer, with 1 change planned It failed." in text
+    assert "Refused by the writer, with 1 operation planned It failed." in text
     assert "Rejected in part by grace (unverified) : in use delete BuiltinTag 'blue' rejected" in text
     for where in (ChangeFilter(source="b"), ChangeFilter(start=refused_at + 1)):
         assert "run-stale" not in (await read_report(ledger, where))["refusals"]

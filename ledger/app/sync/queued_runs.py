@@ -29,7 +29,7 @@ from producers.config.model import LoadedConfiguration
 
 
 class PassInterruptedError(ApplyLedgerError):
-    """A pass was interrupted while it waited for an earlier run. It has submitted nothing."""
+    """A pass was interrupted while it waited for an earlier run. It has committed nothing."""
 
     exit_code = ExitCode.INTERRUPTED
 
