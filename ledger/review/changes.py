@@ -279,7 +279,7 @@ def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[
     names = dict(zip(peers, format_values(kind, field, list(peers.values())), strict=True))
     removed = sorted(f"- {names[key]}" for key in before.keys() - after.keys())
     added = sorted(f"+ {names[key]}" for key in after.keys() - before.keys())
-    line = f"{format_count(len(before), 'peer')} → {format_count(len(after), 'peer')}"
+    line = f"{format_count(len(before), 'link')} → {format_count(len(after), 'link')}"
     return ChangeText(line, _limit_lines(removed + added))
 
 
