@@ -351,15 +351,15 @@ class ApplyLoop:
 # An operation counts as failed only if it is proven unwritten. An unexpected exception is recorded as unknown and then
 # propagates: reporting it as a refusal would wrongly blame the destination.
 
-_CHECK_THEN_RESUME = "check the object at the destination, then resume the run; sending the operation again is safe"
+_CHECK_THEN_RESUME = "check the object in Infrahub, then resume the run; sending the change again is safe"
 
 
 def find_response_problem(operation: PlannedOperation, node_id: object) -> OperationUnknown | None:
     """Return an unknown outcome unless the node id in the destination's response proves success (G6)."""
     if not isinstance(node_id, str) or not node_id.strip():
-        return _build_unknown(OutcomeUnknownError.code, "The response contains no node id.")
+        return _build_unknown(OutcomeUnknownError.code, "Infrahub's response contains no object id.")
     if operation.action != "create" and node_id != operation.destination_id:
-        return _build_unknown(OutcomeUnknownError.code, "The response contains a different node id than the plan.")
+        return _build_unknown(OutcomeUnknownError.code, "Infrahub's response names a different object than the plan.")
     return None
 
 
@@ -387,11 +387,11 @@ def classify_exception(exception: BaseException, *, sent: bool) -> OperationUnkn
     The exception's text is not recorded, because it may contain secrets (G12).
     """
     if not isinstance(exception, Exception):
-        message = "The writer was cancelled while this operation was in flight."
+        message = "apply-ledger was cancelled while it was sending this change."
         return _build_unknown(WRITER_CANCELLED, message, sent=sent)
     return _build_unknown(
         type(exception).__name__,
-        "An internal error in apply-ledger interrupted the operation. The traceback is in the log.",
+        "An internal error in apply-ledger interrupted this change. The traceback is in the log.",
         sent=sent,
         next_action="report the traceback in the log, then resume the run",
     )
@@ -399,14 +399,14 @@ def classify_exception(exception: BaseException, *, sent: bool) -> OperationUnkn
 
 def classify_crash() -> OperationUnknown:
     """Return the outcome of an operation that a dead writer left in flight."""
-    return _build_unknown(WRITER_DIED, "The writer died while this operation was in flight.")
+    return _build_unknown(WRITER_DIED, "The process died while it was sending this change.")
 
 
 def classify_stopped_request(error: ApplyLedgerError, *, sent: bool) -> OperationUnknown:
     """Return the outcome after the lease guard stopped a request. ``sent`` means that a write preceded it."""
     return _build_unknown(
         error.code,
-        "The writer's lease (its lock on the destination) was too close to expiry to finish this operation.",
+        "The lease (apply-ledger's lock on this branch) was too close to expiry to finish this change.",
         sent=sent,
     )
 

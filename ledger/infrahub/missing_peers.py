@@ -46,7 +46,7 @@ async def resolve_missing_peers(
         if rounds > _MAX_ROUNDS:
             holder, peer = links[0]
             raise IncompleteExtractionError(
-                f"{holder.kind} {holder.id} refers to {peer.kind} {peer.id}, which the destination did not return.",
+                f"{holder.kind} {holder.id} refers to {peer.kind} {peer.id}, which Infrahub did not return.",
                 next_action="try again; if the error persists, check that link in Infrahub",
             )
 

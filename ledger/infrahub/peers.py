@@ -68,10 +68,10 @@ class InfrahubPeerResolver:
         for kind in self._list_candidate_kinds(peer):
             ids += await self._find_ids(kind, peer)
         if not ids:
-            raise peer.build_missing_error("no such object exists at the destination")
+            raise peer.build_missing_error("no such object exists in Infrahub")
         if len(ids) > 1:
             raise PeerAmbiguousError(
-                f"Operation {peer.operation_id} refers to {peer.label}, which matches at least {len(ids)} objects: "
+                f"Change {peer.operation_id} refers to {peer.label}, which matches at least {len(ids)} objects: "
                 f"{self._gateway.redact(', '.join(ids))}.",
                 next_action="delete or rename all but one of them, or include all identifying fields in the reference",
             )
@@ -82,7 +82,7 @@ class InfrahubPeerResolver:
         kinds = self._schema.concrete_kinds(peer.kind)
         if not kinds:
             raise peer.build_missing_error(
-                f"the destination's schema has no kind {quote_name(peer.kind)}",
+                f"Infrahub's schema has no kind {quote_name(peer.kind)}",
                 next_action="load the schema that this plan was made for",
             )
         is_node_kind = kinds == (peer.kind,)
@@ -115,10 +115,10 @@ class InfrahubPeerResolver:
             nodes = [edge["node"] for edge in get_edges(data[kind])]
             ids = [get_id(node) for node in nodes]
         except (KeyError, TypeError, ValueError):
-            raise peer.build_missing_error("the destination responded without a list of objects") from None
+            raise peer.build_missing_error("Infrahub responded without a list of objects") from None
         for node in nodes:
             if not all(item.matches(node) for item in filters):
-                reason = f"the destination returned a {kind} that does not have the requested values"
+                reason = f"Infrahub returned a {kind} that does not have the requested values"
                 raise peer.build_missing_error(reason)
         return list(dict.fromkeys(ids))
 
@@ -263,7 +263,7 @@ class _Peer:
     def build_missing_error(
         self,
         reason: str,
-        next_action: str = "create the referenced object in Infrahub or in an earlier operation, then resume the run",
+        next_action: str = "create the referenced object in Infrahub, then resume the run",
     ) -> PeerNotFoundError:
         return PeerNotFoundError(self._explain(reason), next_action=next_action)
 
@@ -275,7 +275,7 @@ class _Peer:
         return PeerNotFoundError(self._explain(reason), next_action=next_action, remedy=Remedy.REPLAN)
 
     def _explain(self, reason: str) -> str:
-        return f"Operation {self.operation_id} refers to {self.label}, but {reason}."
+        return f"Change {self.operation_id} refers to {self.label}, but {reason}."
 
 
 class _PeerCache:

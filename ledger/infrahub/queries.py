@@ -288,7 +288,7 @@ class ProtectionQuery:
         if counted != listed:
             name = f"{self._kind} {self._gateway.redact(node_id)}"
             raise IncompleteExtractionError(
-                f"Infrahub counts {counted} links in {field} of {name}, but lists {listed} peers.",
+                f"Infrahub counts {counted} links in {field} of {name}, but lists {listed} objects.",
                 next_action="remove any duplicate link from the object, then plan again",
             )
 

@@ -135,7 +135,7 @@ class InfrahubReader:
         """Yield all objects of a kind with the selected fields. If nobody else writes, they are sorted by id.
 
         Raises:
-            IncompleteExtractionError: The server repeats or withholds objects, or lists a peer twice.
+            IncompleteExtractionError: The server repeats or withholds objects, or lists a linked object twice.
             SecretValueRefusedError: A Password field was selected (G12).
         """
         _require_fields(await self._require_kind(kind), fields)
@@ -331,7 +331,9 @@ class InfrahubReader:
     def _require_distinct_peers(self, observed: ObservedObject) -> None:
         for name, peers in observed.many.items():
             if len({peer.id for peer in peers}) < len(peers):
-                raise self._build_incomplete_error(observed.kind, f"{observed.id} lists a peer twice in {name}")
+                raise self._build_incomplete_error(
+                    observed.kind, f"{observed.id} lists a linked object twice in {name}"
+                )
 
     async def _fetch_page(
         self, kind: str, query: str, variables: Mapping[str, Any], page_factor: int = 1
@@ -401,7 +403,7 @@ def _require_fields(kind: Kind, fields: FieldSelection) -> None:
 
 def _build_unknown_field_error(kind: Kind, name: str, field_type: str) -> SchemaMismatchError:
     return SchemaMismatchError(
-        f"{kind.kind} has no {field_type} named {name!r} in the destination's schema.",
+        f"{kind.kind} has no {field_type} named {name!r} in Infrahub's schema.",
         checked=f"field {kind.kind}.{name}",
         expected=f"an existing {field_type}",
         found="no such field in the destination's schema",

@@ -262,11 +262,11 @@ class ResponseCause(Enum):
     )
     DUPLICATE_ID = (
         "overlapping attempts to create an object left several objects with the same id",
-        "delete the object at the destination once for each duplicate",
+        "delete the object in Infrahub once for each duplicate",
         Remedy.REPLAN,
     )
     UNREACHABLE = ("no connection", "check that the server is up and reachable")
-    RESPONSE_LOST = ("a timeout or a closed connection", "check the object at the destination")
+    RESPONSE_LOST = ("a timeout or a closed connection", "check the object in Infrahub")
     UNCONFIRMED = ("a result that is missing, malformed or mixed with errors", "check the object and the server's log")
     NOT_INFRAHUB = (
         "a redirect, or a body that is not GraphQL",
@@ -274,10 +274,10 @@ class ResponseCause(Enum):
     )
     PROXY_RESPONSE = ("an HTTP error that a forward proxy may have generated", "check the proxy")
     TOO_LARGE = ("a response above the size limit", "check the address, and that no object has oversized values")
-    BUSY = ("HTTP 429, or a merge that locks the branch", "wait until the destination is less busy")
+    BUSY = ("HTTP 429, or a merge that locks the branch", "wait until Infrahub is less busy")
     SERVER_FAULT = ("HTTP 5xx, or an internal error", "check the server's log")
-    DATABASE_UNAVAILABLE = ("the server's database is down", "check that the destination's database is up")
-    TOKEN_REFUSED = ("HTTP 401, or a missing or expired token", "set a valid token for the destination")
+    DATABASE_UNAVAILABLE = ("the server's database is down", "check that Infrahub's database is up")
+    TOKEN_REFUSED = ("HTTP 401, or a missing or expired token", "set a valid token for Infrahub")
     PERMISSION_DENIED = ("HTTP 403, or a missing permission", "grant the missing permission to the token's account")
     BRANCH_UNAVAILABLE = (
         "HTTP 404, or a branch that is missing, merged or behind main",
@@ -285,7 +285,7 @@ class ResponseCause(Enum):
     )
     INVALID_REQUEST = (
         "an unknown field or an invalid variable",
-        "check whether the destination's schema or version has changed",
+        "check whether Infrahub's schema or version has changed",
         Remedy.REPLAN,
     )
     KEY_ELSEWHERE = (
@@ -300,7 +300,7 @@ class ResponseCause(Enum):
         "then rebase the branch or correct the source or mapping",
         Remedy.REPLAN,
     )
-    REFUSED = ("any other error", "correct the problem in the source, the mapping or the destination", Remedy.REPLAN)
+    REFUSED = ("any other error", "correct the problem in the source, the mapping or Infrahub", Remedy.REPLAN)
 
     def __init__(self, description: str, advice: str, remedy: Remedy = Remedy.RETRY) -> None:
         self.description = description

@@ -42,7 +42,7 @@ _ORIGIN_TEXT: Mapping[Origin, str] = {
     "create": "new",
     "update": "updated by this plan",
     "unchanged": "unchanged",
-    "destination": "only at the destination",
+    "destination": "only in Infrahub",
 }
 
 
@@ -268,12 +268,12 @@ class CollisionIndex:
         labels = self._format_objects(ordered)
         note = f"; not part of the key: {', '.join(ignored)}" if ignored else ""
         error = DestinationIdentityCollisionError(
-            f"The destination cannot tell {len(objects)} {rules[0].scope} objects apart by their {key}: {labels}.",
+            f"Infrahub cannot tell {len(objects)} {rules[0].scope} objects apart by their {key}: {labels}.",
             checked=f"the keys of {len(objects)} objects of {rules[0].scope}",
             expected=f"objects that differ by the {reasons}",
             found=f"the same key{_NULL_NOTE if collision.has_null else ''} for {labels}{note}",
-            next_action="make their keys unique in the mapping, filter out all but one, "
-            "or extend the key in the destination's schema",
+            next_action="give each object its own key in the source or the mapping, filter out all but one, "
+            "or extend the key in Infrahub's schema",
         )
         error.objects = tuple((item.kind, item.identity) for item in ordered)
         return error

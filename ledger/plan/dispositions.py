@@ -28,7 +28,7 @@ def label_disposition(disposition: Disposition | None) -> str:
     """Return the label of a disposition. Plans of release 0.5.0 and earlier record no dispositions."""
     if disposition is None:
         return "not applied"
-    return disposition.replace("_", " ")
+    return "waiting" if disposition == "held" else disposition.replace("_", " ")
 
 
 def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, without_row: int) -> list[str]:
@@ -40,7 +40,7 @@ def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, witho
         without_row: The number of recorded deletes, whose objects are left alone too.
     """
     totals = []
-    labels: dict[Disposition, str] = {"held": "held", "rejected": "rejected", "problem": "with a problem"}
+    labels: dict[Disposition, str] = {"held": "waiting", "rejected": "rejected", "problem": "with a problem"}
     for disposition, label in labels.items():
         if skipped.get(disposition):
             totals.append(f"{skipped[disposition]:,} {label}")

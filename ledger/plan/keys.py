@@ -110,7 +110,7 @@ def check_key_coverage(operation: PlannedOperation, schema: DestinationSchema) -
             checked=checked,
             expected="a kind with a human-friendly id or a uniqueness constraint",
             found="neither, so every write would create a duplicate",
-            next_action=f"remove {kind.kind} from the mapping, or declare a key for it in the destination's schema",
+            next_action=f"remove {kind.kind} from the mapping, or declare a key for it in Infrahub's schema",
         )
     problems = _format_problems([_list_uncovered_parts(operation, kind, key) for key in keys])
     raise UnkeyedCreateRefusedError(
@@ -211,14 +211,14 @@ def _list_missing_values(operation: PlannedOperation, key: Key, schema: Destinat
 def _explain_missing_value(operation: PlannedOperation, path: KeyPath, schema: DestinationSchema) -> str | None:
     if path.relationship is None:
         payload = operation.payload or {}
-        return "is absent from the payload" if path.field not in payload else _explain_unusable(payload[path.field])
+        return "is not set" if path.field not in payload else _explain_unusable(payload[path.field])
     reference = _find_reference(operation, path.relationship)
     if reference is None:
-        return f"has no peer: relationship {path.relationship} is not in the operation"
+        return f"has no value: relationship {path.relationship} is not set"
     if reference.cardinality != "one":
-        return f"has no single peer: relationship {path.relationship} is given as many"
+        return f"has no single value: relationship {path.relationship} is given as many"
     if reference.is_clear:
-        return f"has no peer: relationship {path.relationship} is cleared"
+        return f"has no value: relationship {path.relationship} is cleared"
     return _explain_missing_peer_value(reference, path, schema)
 
 
@@ -234,10 +234,10 @@ def _explain_missing_peer_value(
             return _explain_unusable(identity[path.attribute])
         peer_kind = schema.node(reference.peer_kind)
         if peer_kind is None or not is_unique_by(peer_kind, identity):
-            return f"is not supplied: the identity of the peer {reference.peer_kind} has no {path.attribute}"
+            return f"is not supplied: the key of the linked {reference.peer_kind} has no {path.attribute}"
     # The key refers to the peer as a whole, or the peer's identity uses different fields from the key.
     has_usable_value = any(is_usable(value) for value in identity.values())
-    return None if has_usable_value else "has a peer without any usable value"
+    return None if has_usable_value else "links to an object without any usable value"
 
 
 def _explain_unusable(value: Any) -> str | None:

@@ -79,9 +79,9 @@ class Problem(Finding):
             more = f" and {omitted:,} more" if omitted else ""
             sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
         if self.held_back:
-            sentences.append(f"This also affects {format_count(self.held_back, 'other object')}.")
+            sentences.append(f"This also keeps {format_count(self.held_back, 'other object')} from being synced.")
         if self.unlinked:
-            sentences.append(f"An optional link cannot be set for {format_count(self.unlinked, 'object')}.")
+            sentences.append(f"For {format_count(self.unlinked, 'object')}, everything but a link can still be synced.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

@@ -94,21 +94,24 @@ def skip_with_dependents(
     """Return a plan that skips some changes for the given reasons, and also skips their dependents."""
     if not reasons:
         return content
-    return skip_changes(content, explain_dependents(content, reasons), disposition)
+    return skip_changes(content, _explain_dependents(content, reasons), disposition)
 
 
-def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
+def _explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
     """Return the reasons for skipping some changes, adding a reason for each of their dependents."""
-    names = {}
-    for change in content.changes:
-        if change.target in reasons and change.operation_line is not None:
-            names[change.target] = format_object(change.kind, change.operation_line.identity)
+    names = {change.target: name_change(change) for change in content.changes if change.target in reasons}
     all_reasons = dict(reasons)
     for dependent, prerequisite in find_dependents(content.changes, reasons).items():
-        all_reasons[dependent] = (
-            f"it needs the change to {names.get(prerequisite, prerequisite)}: {reasons[prerequisite]}"
-        )
+        name = names.get(prerequisite, prerequisite)
+        all_reasons[dependent] = f"it depends on a change to {name}, which is not applied: {reasons[prerequisite]}"
     return all_reasons
+
+
+def name_change(change: Change) -> str:
+    """Return the name of a change's object in messages. A change without an operation has only the object's id."""
+    if change.operation_line is None:
+        return change.target
+    return format_object(change.kind, change.operation_line.identity)
 
 
 def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposition: Disposition) -> PlanContent:

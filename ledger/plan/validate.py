@@ -93,7 +93,7 @@ def validate_operation(
 def _build_unknown_kind_error(operation: PlannedOperation, schema: DestinationSchema) -> SchemaMismatchError:
     explanation = "a generic" if operation.kind in schema.kinds else "which the schema does not have"
     return SchemaMismatchError(
-        f"The destination's schema has no writable kind {quote_name(operation.kind)}.",
+        f"Infrahub's schema has no writable kind {quote_name(operation.kind)}.",
         checked=f"the kind of {operation.action} {operation.operation_id}",
         expected="a concrete kind in the destination's schema",
         found=f"{quote_name(operation.kind)}, {explanation}",
@@ -170,10 +170,14 @@ def _check_reserved_names(subject: _Subject) -> list[RefusalError]:
             checked=str(subject),
             expected=f"a kind that Infrahub can {action}",
             found=reason,
-            next_action="change that name in the destination's schema, or leave the kind out",
+            next_action="change that name in Infrahub's schema, or leave the kind out",
         )
         for reason in find_reserved_names(subject.kind, action)
     ]
+
+
+_MISSING_VALUE_ADVICE = "fill in the value in the source, or give the field a value in the mapping"
+_MISSING_LINK_ADVICE = "name the linked object in the source or the mapping; a blank cell, 'N/A' or '-' is not a name"
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,14 +204,25 @@ class _Subject:
         """Describe a field for the ``checked`` detail of an error."""
         return f"field {format_value(field)} of {self}"
 
-    def mismatch_error(self, field: str, expected: str, found: str, *, advice: str = "") -> SchemaMismatchError:
+    def mismatch_error(self, field: str, expected: str, found: str) -> SchemaMismatchError:
         """Return the error for a field that does not match the schema."""
         return SchemaMismatchError(
             f"Field {format_value(field)} of {self.label} is invalid: expected {expected}, but found {found}.",
             checked=self.describe_field(field),
             expected=expected,
             found=found,
-            next_action=advice or "correct the mapping entry or the source and make a new plan",
+            next_action="correct the source or the mapping, then sync or plan again",
+        ).about(field)
+
+    def missing_error(self, field: str, found: str) -> SchemaMismatchError:
+        """Return the error for a mandatory field without a value."""
+        is_link = field in self.kind.relationships
+        return SchemaMismatchError(
+            f"{self.label} has no {field}, which is mandatory in Infrahub.",
+            checked=self.describe_field(field),
+            expected=f"a value, because the {'relationship' if is_link else 'attribute'} is mandatory",
+            found=found,
+            next_action=_MISSING_LINK_ADVICE if is_link else _MISSING_VALUE_ADVICE,
         ).about(field)
 
 
@@ -219,6 +234,8 @@ def _check_payload_field(subject: _Subject, name: str, value: Any) -> list[Refus
         return []  # _check_secrets reports it, without quoting the value.
     if attribute.read_only:
         return [subject.mismatch_error(name, "a field that can be written", "a read-only attribute")]
+    if value is None and not attribute.optional:
+        return [subject.missing_error(name, "null")]
     return [subject.mismatch_error(name, problem.expected, problem.found) for problem in check_value(attribute, value)]
 
 
@@ -236,11 +253,11 @@ def _check_non_attribute(subject: _Subject, name: str, value: Any) -> list[Refus
         return []  # The write omits the field. See find_unsent_nulls.
     return [
         NullRelationshipValueError(
-            f"The mandatory relationship {name} of {subject.label} is null.",
+            f"{subject.label} has no {name}, which is mandatory in Infrahub.",
             checked=subject.describe_field(name),
-            expected="exactly one peer: the relationship is mandatory",
+            expected="exactly one linked object: the relationship is mandatory",
             found="null",
-            next_action="add this peer to the source object, or exclude it with a filter, and make a new plan",
+            next_action="name the linked object in the source, or leave out such rows with a filter in the mapping",
         ).about(name)
     ]
 
@@ -276,21 +293,21 @@ def _check_peer_count(
     max_count = relationship.max_count  # 0 means no limit.
     if not relationship.optional and count < min_count:  # Infrahub ignores the minimum of an optional one.
         errors.append(
-            subject.mismatch_error(reference.field, f"at least {format_count(min_count, 'peer')}", str(count))
+            subject.mismatch_error(reference.field, f"at least {format_count(min_count, 'link')}", str(count))
         )
     if max_count and count > max_count:
-        errors.append(subject.mismatch_error(reference.field, f"at most {format_count(max_count, 'peer')}", str(count)))
+        errors.append(subject.mismatch_error(reference.field, f"at most {format_count(max_count, 'link')}", str(count)))
     return errors
 
 
 def _check_peer_kind(subject: _Subject, peer_kind: str, relationship: Relationship) -> list[RefusalError]:
     schema = subject.schema
     if schema.node(peer_kind) is None:
-        return [subject.mismatch_error(relationship.name, "a concrete peer kind", quote_name(peer_kind))]
+        return [subject.mismatch_error(relationship.name, "a link to a concrete kind", quote_name(peer_kind))]
     # A saved schema may omit Infrahub's core generics. In that case, accept any known kind.
     if relationship.peer not in schema.kinds or peer_kind in schema.concrete_kinds(relationship.peer):
         return []
-    return [subject.mismatch_error(relationship.name, f"peers of kind {relationship.peer}", quote_name(peer_kind))]
+    return [subject.mismatch_error(relationship.name, f"objects of kind {relationship.peer}", quote_name(peer_kind))]
 
 
 def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) -> Iterator[RefusalError]:
@@ -301,12 +318,10 @@ def _check_mandatory_fields(subject: _Subject, ignored_fields: Collection[str]) 
         yield subject.mismatch_error("file", "an uploaded file, which a plan cannot contain", "none")
     for attribute in kind.attributes.values():
         if _is_mandatory(attribute) and attribute.name not in present:
-            yield subject.mismatch_error(attribute.name, "a value, because the attribute is mandatory", "none")
+            yield subject.missing_error(attribute.name, "none")
     for relationship in kind.relationships.values():
         if not relationship.optional and not relationship.read_only and relationship.name not in present:
-            expected = "a peer, because the relationship is mandatory"
-            advice = "name the linked object in the source or the mapping; a blank cell, 'N/A' or '-' is not a name"
-            yield subject.mismatch_error(relationship.name, expected, "none", advice=advice)
+            yield subject.missing_error(relationship.name, "none")
 
 
 def _is_mandatory(attribute: Attribute) -> bool:
@@ -329,7 +344,7 @@ def _check_secrets(subject: _Subject) -> Iterator[RefusalError]:
             checked=str(subject),
             expected="no password attributes",
             found=f"a value for {path} (not shown)",
-            next_action="remove the field from the mapping and set the password at the destination",
+            next_action="remove the field from the mapping and set the password in Infrahub",
         )
 
 

@@ -250,7 +250,7 @@ def _check_text(attribute: Attribute, value: Any) -> list[ValueProblem]:
         return []
     problems = []
     if value == NULL_TEXT:
-        problems.append(ValueProblem("any text but NULL, which the destination reads back as null", 'the text "NULL"'))
+        problems.append(ValueProblem("any text but NULL, which Infrahub reads back as null", 'the text "NULL"'))
     size = len(value.encode("utf-8"))
     if attribute.traits.is_indexed and size > MAX_TEXT_BYTES:
         problems.append(ValueProblem(f"at most {MAX_TEXT_BYTES:,} bytes of UTF-8", f"{size:,} bytes"))

@@ -33,6 +33,7 @@ from jinja2.nativetypes import NativeEnvironment
 from jinja2.sandbox import ImmutableSandboxedEnvironment
 
 from ledger.core.errors import ConfigurationError
+from ledger.core.text import escape_text
 from ledger.plan.values import is_blank
 from producers.config.blanks import (
     BLANK_AWARE_FILTERS,
@@ -347,19 +348,29 @@ def apply_transforms(
         except NullInTextError as exc:
             is_nameless = any(changed.get(column) is None for column in transform.qualified_columns)
             if not is_nameless:
-                raise InvalidRowError(
-                    f"The transform of {transform.field!r} joins a missing value into text.",
-                    next_action="fill in the value in the source, or add a condition to the expression, "
-                    "as in `site ~ '/' ~ rack if rack else site`",
-                ) from exc
+                raise _build_null_error(transform, changed, example="site ~ '/' ~ rack if rack else site") from exc
             result = None  # A device without a name has no name to qualify, but can still be synced.
         except Exception as exc:  # A user's expression can raise anything.
+            # Python and Jinja name the offending type only in their text. Just the wording of the error depends on it.
+            if "'NoneType'" in str(exc) or "'None' has no" in str(exc):
+                raise _build_null_error(transform, changed, example="role and 'core' in role") from exc
             raise InvalidRowError(
                 f"The transform of {transform.field!r} failed: {exc}.",
                 next_action="correct the expression, or filter out the rows that it cannot handle",
             ) from exc
         changed[transform.field] = result
     return changed
+
+
+def _build_null_error(transform: CompiledTransform, row: Mapping[str, Any], *, example: str) -> InvalidRowError:
+    """Return the error for an expression that cannot handle a null. It names the null inputs, since one is at fault."""
+    paths = sorted(transform.columns | transform.dotted_paths)
+    nulls = [escape_text(path) for path in paths if find_value(row, split_path(path)) is None]
+    detail = f" (this row has no {' and no '.join(nulls)})" if nulls else ""
+    return InvalidRowError(
+        f"The transform of {transform.field!r} cannot handle a missing value{detail}.",
+        next_action=f"fill in the value in the source, or add a condition to the expression, as in `{example}`",
+    )
 
 
 def omit_unknown_results(

@@ -107,7 +107,7 @@ class InfrahubSource:
                 return None
             with suppress(_DeletedPeerError):
                 return self._build_row(nodes[0], peer_paths)
-        reason = f"{kind.kind} {node_id} refers to a peer that the server does not return"
+        reason = f"{kind.kind} {node_id} links to an object that the server does not return"
         raise self._build_error(reason, "plan again; if the error persists, check the links of that object")
 
     def _build_row(self, node: ObservedObject, peer_paths: Mapping[str, _Paths]) -> dict[str, Any]:

@@ -200,11 +200,11 @@ class Admission:
         if raw.artifact_digest == self.commit.artifact_digest:
             return []
         return RefusalError(
-            f"The plan files of run {self.commit.run_id} changed after the commit.",
+            f"The plan files of run {self.commit.run_id} changed after the plan was submitted.",
             checked="the raw bytes of manifest and operations",
             expected=f"sha256 {self.commit.artifact_digest}, as committed",
             found=f"sha256 {raw.artifact_digest}",
-            next_action="restore the reviewed files, or create, review and commit a new plan",
+            next_action="restore the reviewed files, or create, review and submit a new plan",
         ).findings
 
     def _check_format(self, artifact: PlanArtifact) -> Sequence[Finding]:
@@ -224,11 +224,11 @@ class Admission:
             committed, actual = getattr(self.commit, name), getattr(artifact.manifest, name)
             if committed != actual:
                 findings += RefusalError(
-                    f"The plan of run {self.commit.run_id} does not have the {name} that was committed.",
+                    f"The plan of run {self.commit.run_id} does not have the {name} that was submitted.",
                     checked=f"{name} of the plan",
                     expected=f"{committed}, as committed",
                     found=f"{actual} in the manifest",
-                    next_action="restore the plan that was reviewed, or create, review and commit a new one",
+                    next_action="restore the plan that was reviewed, or create, review and submit a new one",
                 ).findings
         return findings
 
@@ -374,7 +374,7 @@ class Admission:
         return ErrorGroup(
             f"Run {self.commit.run_id} was refused before its first write.",
             findings=findings,
-            next_action="fix the problems and resume the run, or create and commit a new plan",
+            next_action="fix the problems and resume the run, or make a new plan",
         )
 
 

@@ -421,7 +421,7 @@ def _report_field(violation: _Violation, names: Mapping[str, NodeKey], secrets: 
         expected=f"{theirs}, as source {rival} claims",
         found=ours,
         next_action=f"create a new plan; if the new plan is refused too, sync {rival}, set a precedence between the "
-        f"sources, or release the ownership that {rival} holds",
+        f"sources, or release the ownership of {rival}",
     ).findings[0]
 
 

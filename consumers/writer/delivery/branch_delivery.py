@@ -201,7 +201,7 @@ class BranchDelivery:
             return
         if committed != copy:
             raise _build_refusal(
-                commit, f"somebody else has committed a run with the same id to branch '{self._branch}'"
+                commit, f"somebody else has submitted a run with the same id to branch '{self._branch}'"
             )
 
         run = (await branch.read_history(run_id)).run

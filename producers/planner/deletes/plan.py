@@ -123,7 +123,7 @@ def _find_affected(graph: DeleteGraph, root: str) -> set[str]:
 
 def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: str) -> str | None:
     if others := context.claims.list_other_users(node_id):
-        return f"is claimed by {' and '.join(others)}"
+        return f"is still used by {' and '.join(others)}"
     namespace = context.destination.default_namespace
     if namespace is not None and node_id == namespace.id:
         return "is the default namespace"
@@ -281,7 +281,7 @@ def _list_blockers(graph: DeleteGraph, cascade: Cascade, deleted_ids: Set[str], 
     for member in graph.omit_derived(cascade):  # Nobody owns an artifact, so there is no reason to keep one.
         reason = graph.refused.get(member) or explain_kept(member)
         if reason:
-            subject = "it" if member == root else f"it cascades to {graph.get_label(member)}, which"
+            subject = "it" if member == root else f"that would also delete {graph.get_label(member)}, which"
             blockers.append(f"{subject} {reason}")
     references = [link for link in graph.find_references(cascade) if link.holder.id not in deleted_ids]
     return blockers + sorted(map(graph.describe_link, references))

@@ -50,7 +50,7 @@ from producers.planner.problems import Problems
 from producers.planner.writes.diff import Diff, is_removable
 from producers.planner.writes.preconditions import Preconditions, find_preconditions
 
-_ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that this ledger did not create")
+_ADOPTED = Hold(cause="unconfirmed_delete", reason="it replaces objects that apply-ledger did not create")
 _FOREIGN = Hold(cause="unconfirmed_delete", reason="it replaces objects that were last synced by another source")
 
 
@@ -159,7 +159,7 @@ def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problem
         if node_id in skipped or (is_mapped and node_id not in prune.dropped):
             return "may still be in the source"
         if is_protected_as_adopted(context, node_id) and node_id not in prune.replaced:
-            return "was adopted (see --prune-adopted)"
+            return "was not created by apply-ledger (see --prune-adopted)"
         if node_id in prune.in_grace:
             return "is in its grace period"
         return None
@@ -202,7 +202,7 @@ def is_protected_as_adopted(context: PlanningContext, node_id: str) -> bool:
 
 
 def is_adopted(context: PlanningContext, node_id: str) -> bool:
-    """Return whether a source has mapped a node that this ledger did not create."""
+    """Return whether a source has mapped a node that apply-ledger did not create."""
     state = context.claims.get(node_id)
     return state is not None and state.created_by is None
 

@@ -82,7 +82,7 @@ def find_unlinks(
         delay = _IN_DOUBT if unlink.peer.id in doubted else delay_finder.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
-            reason = f"the change to {unlink.field} follows the delete of {peer.label}, which {delay.reason}"
+            reason = f"{unlink.field} stays as it is, because the delete of {peer.short_label} {delay.reason}"
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
             disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition
@@ -312,7 +312,7 @@ class _Delay(NamedTuple):
 _IN_GRACE = _Delay("waits for a grace period", "left_alone")
 _SCHEDULED = _Delay("waits for a scheduled sync, or for a sync with --prune", "left_alone")
 _BLOCKED = _Delay("has a problem", "problem")
-_IN_DOUBT = _Delay("waits until somebody decides whether the source has reassigned a row id", "held")
+_IN_DOUBT = _Delay("waits until somebody decides whether the source has reassigned an id", "held")
 
 
 class _DelayFinder:

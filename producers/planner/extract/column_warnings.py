@@ -56,7 +56,11 @@ class ColumnCheck:
             if not self._has_rows or mapped.name in self._present_fields:
                 continue
             if columns := _list_expected_columns(self._entry, mapped):
-                yield f"{self._location}.{mapped.name}: no row of {self._entry.row_set} has {' or '.join(columns)}"
+                yield (
+                    f"The mapping reads {self._entry.kind}.{mapped.name} from a missing column: "
+                    f"no row of {self._entry.row_set} has {' or '.join(columns)}. "
+                    f"Restore the column, or correct schema_mapping.{self._entry.index} in the configuration"
+                )
 
     def warn_about_secrets(self) -> Iterator[str]:
         """Yield a warning for each field that maps a secret."""

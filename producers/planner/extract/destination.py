@@ -181,7 +181,7 @@ class _Extraction:
         async for item in self._reader.read(kind, self._select_fields(kind)):
             if item.id in nodes:
                 raise IncompleteExtractionError(
-                    f"Could not read the {kind} objects of the destination: id {item.id} arrived twice.",
+                    f"Could not read the {kind} objects in Infrahub: id {item.id} arrived twice.",
                     next_action="plan again",
                 )
             nodes[item.id] = self._build_node(item)
@@ -211,11 +211,11 @@ class _Extraction:
         except UnserializablePayloadValueError as exc:
             # Skipping the object would plan it as a create.
             raise UnserializablePayloadValueError(
-                f"The destination's {item.kind} {item.id} has a value that a plan cannot store.",
+                f"In Infrahub, {item.kind} {item.id} has a value that a plan cannot store.",
                 checked=f"{exc.checked} at the destination, id {item.id}",
                 expected=exc.expected,
                 found=exc.found,
-                next_action="correct that object at the destination, or remove the field from the mapping",
+                next_action="correct that object in Infrahub, or remove the field from the mapping",
             ) from exc
         one = {name: peer and self._share(peer) for name, peer in item.one.items()}
         many = {name: tuple(map(self._share, peers)) for name, peers in item.many.items()}
@@ -255,7 +255,7 @@ def _identify_nodes(side: DestinationSide, mapping: CompiledMapping) -> None:
         waiting = [node for node in pending if not _resolve_identity(node, side, mapping, describe)]
         if len(waiting) == len(pending):
             for node in waiting:
-                node.unidentified_reason = "its identity depends on itself"
+                node.unidentified_reason = "its key depends on itself"
             break
         pending = waiting
     for node in side.nodes.values():

@@ -95,7 +95,7 @@ def _combine_errors(errors: list[BaseException]) -> BaseException:
     if len(errors) == 1:
         return errors[0]
     return PlanRefusedError(
-        "Neither the source nor the destination could be read.",
+        "Neither the source nor Infrahub could be read.",
         findings=findings,
         next_action="correct both and plan again",
     )

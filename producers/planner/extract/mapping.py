@@ -414,7 +414,7 @@ def compile_mapping(config: SyncConfiguration, schema: DestinationSchema) -> Com
     peer_identifiers = compiler.compile_peer_entries()
     if compiler.errors:
         raise PlanRefusedError(
-            f"The mapping of {config.name} does not fit the destination's schema.",
+            f"The mapping of {config.name} does not fit Infrahub's schema.",
             findings=[finding for error in compiler.errors for finding in error.findings],
             next_action="correct the mapping, or load the schema that it was written for",
         )
@@ -542,7 +542,7 @@ class _Compiler:
             found = f"{name}: a generic"
         else:
             nodes = [known for known in self._schema.kinds if self._schema.node(known) is not None]
-            problem = "is not in the destination's schema"
+            problem = "is not in Infrahub's schema"
             found = f"{with_close_match(name, nodes)}: no such kind"
         self._add_error(
             f"Kind {name!r} {problem}.",

@@ -30,6 +30,7 @@ from ledger.core.schema import Attribute
 from ledger.core.text import escape_text
 from ledger.infrahub.composition import Composition
 from ledger.plan.canonical import canonical_value, same_bytes
+from ledger.plan.describe import short_repr
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.masking import mask_quotes
 from ledger.plan.values import is_blank, normal_form
@@ -179,22 +180,33 @@ class RecordBuilder:
         entry = self._entry
         if entry.update_only:  # It creates nothing, and a row without its key finds no object.
             return
-        if mapped.name in entry.identifiers:
-            column = escape_text(".".join(min(mapped.input_paths & unknown)))
-            raise InvalidRowError(
-                f"The cell {column} is marked as unknown, but the identifier {mapped.name} needs a value.",
-                next_action="fill in the cell. If its text is a real value, list it in the field's values option",
-            )
 
         trial = SourceRecord(entry, row.number)
         with suppress(ApplyLedgerError):  # Many expressions cannot handle a blank.
             transforms = tuple(select_transforms(entry, [mapped]))
             self._extract_field(mapped, row, apply_transforms(transforms, blank_cells(row.columns, unknown)), trial)
         has_value = not is_blank(trial.values.get(mapped.name)) and not trial.defaulted
+        if mapped.name in entry.identifiers:
+            raise self._build_unknown_key_error(mapped, row, min(mapped.input_paths & unknown), has_fallback=has_value)
         if has_value or trial.references.get(mapped.name):
             record.values |= trial.values
             record.references |= trial.references
             record.first_values |= {mapped.name}
+
+    def _build_unknown_key_error(
+        self, mapped: FieldMapping, row: SourceRow, path: ColumnPath, *, has_fallback: bool
+    ) -> InvalidRowError:
+        """Return the error for a marker in a key. ``has_fallback`` says that a blank cell would give a key."""
+        column, marker = escape_text(".".join(path)), short_repr(find_value(row.columns, path))
+        names_port = any(path in field.input_paths for field in self._entry.fields if field.name in self._cable_ends)
+        if self._cable_ends and has_fallback and not names_port:
+            advice = "write the cable's label, or leave the cell empty if the cable has none"
+        elif path in mapped.paths:
+            advice = f"write the real value. If {marker} is the real value, list it in the field's values option"
+        else:  # The values option does not reach the input of a transform.
+            advice = f"write the real value. If {marker} is the real value, remove it from the setting na_values"
+        message = f"{column} is {marker}, which counts as unknown, but the row's key depends on it."
+        return InvalidRowError(message, next_action=advice)
 
     def _extract_field(
         self, mapped: FieldMapping, row: SourceRow, transformed: Mapping[str, Any], record: SourceRecord

@@ -206,9 +206,14 @@ class NodeRecord:
 
     @property
     def label(self) -> str:
-        """The node's name in messages."""
+        """The node's name in messages, with its id."""
         name = self.kind if self.ref is None else format_object(self.kind, self.ref.identity)
-        return f"{name} (destination id {self.id})"
+        return f"{name} (Infrahub id {self.id})"
+
+    @property
+    def short_label(self) -> str:
+        """The node's name in messages that need not tell it from a namesake. It has the id only if there is no key."""
+        return self.label if self.ref is None else format_object(self.kind, self.ref.identity)
 
     def get_pointers(self, name: str) -> tuple[PeerPointer, ...]:
         """Return the peers of a relationship of either cardinality. The result is empty if the field was not read."""
@@ -245,7 +250,7 @@ def build_value_error(record: SourceRecord, name: str, expected: str, found: str
         checked=f"field {name} of {record.label}",
         expected=expected,
         found=found,
-        next_action="correct the source or the mapping entry, or convert the value in a transform",
+        next_action="correct the value in the source, or convert it with a transform in the mapping",
     ).about(name)
 
 

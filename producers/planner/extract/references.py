@@ -112,8 +112,8 @@ def parse_references(value: Any, *, many: bool, field: str, plain: PlainValues) 
         return references
     if len(references) > 1:
         raise InvalidRowError(
-            f"The relationship {field!r} takes one peer, but the row has {len(references)}.",
-            next_action="choose one with a transform, such as {{ peers | first }}",
+            f"The relationship {field!r} takes one object, but the row names {len(references)}.",
+            next_action="choose one with a transform, such as {{ names | first }}",
         )
     return references or None
 
@@ -173,7 +173,7 @@ def _parse_reference(item: Any, field: str, plain: PlainValues) -> Reference:
         raise _build_shape_error(field, "null" if item is None else f"a value of type {type(item).__name__}")
     if plain.number is None:
         raise InvalidRowError(
-            f"The number in the reference {field!r} could be a row id or a key, because only some of the peer's kinds "
+            f"The number in the reference {field!r} could be an id or a key, because only some of the linked kinds "
             "have a numeric key.",
             next_action="set reference_by to id or to key on this field",
         )
@@ -194,6 +194,6 @@ def _parse_object(item: Mapping[str, Any], field: str) -> RowId:
 def _build_shape_error(field: str, found: str) -> InvalidRowError:
     return InvalidRowError(
         f"The reference {field!r} cannot be read from {found}. It must be "
-        """{"id": ...} with the id of the peer's row, or the peer's name.""",
+        """{"id": ...} with the id of the linked row, or the linked object's name.""",
         next_action="correct the mapping of this field; if it leads to a plain id, add reference_by: id",
     )

@@ -163,8 +163,8 @@ def _is_within(row: SourceRow, positions: set[str]) -> bool:
 def _build_paging_error(row_id: _RowId, row: SourceRow) -> IncompleteExtractionError:
     number = format_row_number(row.number, row.item_numbers)
     return IncompleteExtractionError(
-        f"The source endpoint {row_id.row_set} returned id {escape_text(row_id.text)} again in row {number}, "
+        f"The source returned id {escape_text(row_id.text)} of {row_id.row_set} again in row {number}, "
         "which makes the read unreliable.",
-        next_action="check that row ids are unique, and plan again when the source is idle; "
+        next_action="check that the ids are unique, and try again when the source is idle; "
         "if other columns identify a row, list them in the entry's id_column",
     )

@@ -218,9 +218,9 @@ class _RowReader:
             self._progress(self._done, max(self._total, self._done) if self._total else self._total)
         if expected is not None and number != expected:
             raise IncompleteExtractionError(
-                f"The source endpoint {endpoint} returned {number} rows after reporting a total of {expected}, "
+                f"The source returned {number} rows of {endpoint} after reporting a total of {expected}, "
                 "which makes the read unreliable.",
-                next_action="plan again when the source is idle",
+                next_action="try again when the source is idle",
             )
 
 

@@ -176,7 +176,10 @@ class _Separator:
         chosen = known[0] if len(known) == 1 else None
         waiting = [duplicate for duplicate in duplicates if duplicate is not chosen]
         report_duplicates(
-            [duplicate[0] for duplicate in waiting], [duplicate[0] for duplicate in duplicates], self._problems
+            self._context,
+            [duplicate[0] for duplicate in waiting],
+            [duplicate[0] for duplicate in duplicates],
+            self._problems,
         )
         for duplicate in waiting:
             self._wait(duplicate)
@@ -197,7 +200,7 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} has the key, but not the values, of an object that {change}.",
+                    f"{row.label} seems to be a new object, but its key belongs to one that {change}.",
                     next_action=f"{advice}. If the row describes that same object, plan with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
@@ -341,4 +344,4 @@ def _replace_peers(row: Row, name: str, refs: tuple[ObjectRef, ...]) -> Row:
 
 
 def _explain_waiting(name: str, peer: Row) -> str:
-    return f"{name} refers to {peer.label}, which cannot be planned"
+    return f"{name} refers to {peer.label}, which cannot be synced"

@@ -19,6 +19,7 @@ from dataclasses import replace
 from itertools import islice
 
 from ledger.core.text import format_count
+from ledger.infrahub.composition import Composition
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import format_field, format_object
 from ledger.plan.errors import DestinationIdentityCollisionError
@@ -96,7 +97,7 @@ def _add_links(context: PlanningContext, main: Row, other: Row, problems: Proble
     for name in problems.get_incomplete_fields(other.record):
         # The other row's link is unresolved for now. If the node already has that link, the node must keep it.
         if name in mapped and (relationships[name].cardinality == "many" or not peers.get(name)):
-            problems.skip_link(main.record, name, f"{name} of {other.label} cannot be planned", because=None)
+            problems.skip_link(main.record, name, f"{name} of {other.label} cannot be synced", because=None)
     excluded_peers = [peer for peer in other.excluded_peers if peer.field in mapped]
     return replace(main, peers=peers, excluded_peers=(*main.excluded_peers, *excluded_peers))
 
@@ -179,17 +180,20 @@ def skip_rows_with_several_nodes(context: PlanningContext, rows: Sequence[Row], 
         if len(nodes) > 1:
             ids = ", ".join(node.id for node in nodes)
             error = InvalidRowError(
-                f"{row.label} matches {len(nodes)} objects at the destination, with the ids {ids}.",
-                next_action="remove the duplicates at the destination, or choose identifiers that distinguish them",
+                f"{row.label} matches {len(nodes)} objects in Infrahub, with the ids {ids}.",
+                next_action="remove the duplicates in Infrahub, or choose identifiers that tell them apart",
             )
             problems.add_error(row.record, error, "several matches")
 
 
-def report_duplicates(waiting: Sequence[Row], duplicates: Sequence[Row], problems: Problems) -> None:
+def report_duplicates(
+    context: PlanningContext, waiting: Sequence[Row], duplicates: Sequence[Row], problems: Problems
+) -> None:
     """Add an error to each ``waiting`` row. The error names the other ``duplicates`` with the same identity."""
     respelled = _list_respelled_identifiers(duplicates)
+    advice = _advise_on_duplicates(context, duplicates[0])
     for row in waiting:
-        _report_duplicate(row, duplicates, respelled, problems)
+        problems.add_error(row.record, _build_duplicate_error(row, duplicates, respelled, advice), _SAME_IDENTITY)
 
 
 def report_filtered_duplicate(row: Row, duplicate: ExcludedRow, problems: Problems) -> None:
@@ -214,20 +218,33 @@ def _list_respelled_identifiers(group: Sequence[Row]) -> list[str]:
     return [name for name in group[0].ref.identity if any(name in row.record.original_values for row in group)]
 
 
-def _report_duplicate(row: Row, group: Sequence[Row], respelled: Sequence[str], problems: Problems) -> None:
+def _advise_on_duplicates(context: PlanningContext, row: Row) -> str:
+    composition = Composition(context.schema)
+    if any(composition.has_cable_ends(row.kind, name) for name in row.record.references):
+        return "give each cable its own label, or remove one of the rows"
+    return (
+        "correct or remove one of the rows. "
+        "If both are right, add a field that tells them apart to the identifiers in the mapping"
+    )
+
+
+def _build_duplicate_error(
+    row: Row, group: Sequence[Row], respelled: Sequence[str], advice: str
+) -> DestinationIdentityCollisionError:
     others = (other for other in group if other is not row)  # With wrong identifiers, there are thousands.
-    found = " and ".join(_describe_spelling(other, respelled) for other in islice(others, MAX_LISTED_ROWS))
-    unlisted = len(group) - 1 - MAX_LISTED_ROWS
-    if unlisted > 0:
+    listed = list(islice(others, MAX_LISTED_ROWS))
+    found = " and ".join(_describe_spelling(other, respelled) for other in listed)
+    locations = " and ".join(other.record.location for other in listed)
+    if unlisted := len(group) - 1 - len(listed):
         found += f" and {unlisted} more"
-    error = DestinationIdentityCollisionError(
-        f"{row.label} has the same identity as another row.",
+        locations += f" and {unlisted} more"
+    return DestinationIdentityCollisionError(
+        f"{row.label} has the same key as {locations}.",
         checked=f"the identity of {_describe_spelling(row, respelled)}",
         expected="an identity that no other row has",
         found=found,
-        next_action="add a distinguishing field to the identifiers, or filter the duplicates out",
+        next_action=advice,
     )
-    problems.add_error(row.record, error, _SAME_IDENTITY)
 
 
 def _describe_spelling(row: Row, names: Sequence[str]) -> str:

@@ -78,7 +78,7 @@ class _IdentityBuilder:
         # All records wait for each other.
         for record in pending:
             error = InvalidRowError(
-                f"The identity of {record.label} depends on itself, or on a parent whose identity is circular.",
+                f"The key of {record.label} depends on itself, or on a parent whose key does.",
                 next_action="choose identifiers that do not refer back to the object",
             )
             self._problems.add_error(record, error, "circular identity")
@@ -203,7 +203,7 @@ def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: 
         checked=f"the key of {record.label}",
         expected=f"a usable value for each of the identifiers {', '.join(mapped.identifiers)}",
         found=parts,
-        next_action="exclude such rows with a filter, add the missing part in a transform, or choose other identifiers",
+        next_action="fill in the missing value in the source, or leave out such rows with a filter in the mapping",
     )
 
 

@@ -193,8 +193,8 @@ def _report_copy(copy: MissingList, count: int, problems: Problems) -> None:
     entry = copy.entry
     objects = format_count(count, f"{entry.kind} object")
     error = PlanningError(
-        f"The removal of {objects} is not applied, because {copy.location} repeats an earlier row, "
-        "and may have taken the place of another row.",
+        f"The sync does not remove {objects}, because {copy.location} repeats an earlier row, "
+        "and may have been pasted over another row.",
         next_action="remove the repeated row, or export the file again",
     )
     problems.block(SourceRecord(entry, row_number=0, origin=copy.location), error, "copied row")
@@ -205,7 +205,7 @@ def _describe_protection(lists: Sequence[MissingList], count: int) -> str:
     locations = [missing.location for missing in lists[:MAX_EXAMPLES]]
     if omitted := len(lists) - len(locations):
         locations.append(f"and {omitted:,} more")
-    effect = f"schema_mapping.{entry.index} ({entry.kind}) leaves {format_count(count, 'object')} alone"
+    effect = f"The sync leaves {format_count(count, f'{entry.kind} object')} alone"
     if lists[0].is_unreadable_row:
         return f"{effect}, because {', '.join(locations)} cannot be synced"
     return (

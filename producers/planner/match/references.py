@@ -22,6 +22,7 @@ from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import TEMPLATE_FIELD
+from ledger.infrahub.composition import Composition
 from ledger.plan.dispositions import Disposition
 from ledger.plan.model import NODE_ID
 from producers.errors import UnresolvedReferenceError
@@ -97,7 +98,7 @@ def resolve_references(context: PlanningContext, records: Sequence[SourceRecord]
         enriching_rows.append(_build_row(record, by_id, links.share(peers), excluded))
 
     warnings = [
-        f"The source refers to {text!r}, which has been renamed to {node.label}. Update the name in the source."
+        f"The source refers to {text!r}, which has been renamed to {node.short_label}. Update the name in the source."
         for (_, text), node in sorted(resolver.renamed_peers.items())
     ]
     separated, newcomers = separate_duplicates(context, index, rows, problems)
@@ -164,7 +165,7 @@ class _Resolver:
 
     Attributes:
         referenced, needs_second_pass: As in ``SourceRows``, for the references so far.
-        renamed_peers: The nodes that were found by a former unique id, by their kind and that id.
+        renamed_peers: The nodes that were found by a former unique id, by their kind and that id as people read it.
     """
 
     def __init__(
@@ -245,7 +246,7 @@ class _Resolver:
         (peer,) = records
         ref = self._index.get_ref(peer)
         if ref is None:  # The error is in the peer, so this record is skipped without an error.
-            self._skip(link, f"{link.field.name} refers to {peer.label}, which cannot be planned", because=peer)
+            self._skip(link, f"{link.field.name} refers to {peer.label}, which cannot be synced", because=peer)
             return None
         if row_id.object_type or link.peer_kinds == (ref.kind,):
             return ref
@@ -259,7 +260,7 @@ class _Resolver:
         nodes = self._index.find_nodes(link.peer_kinds, text)
         if not nodes and _may_come_from_template(link, self._templated_parents):
             self.needs_second_pass = True
-            reason = f"its {link.field.name} will be created from a template, so it waits for a second pass of the sync"
+            reason = f"it waits until Infrahub has created its {link.field.name} from a template"
             self._skip(link, reason, because=None, disposition="held")
             return None
         if len(nodes) != 1:
@@ -267,7 +268,7 @@ class _Resolver:
             return None
         (node,) = nodes
         if not self._index.is_current_id(node.kind, text):
-            self.renamed_peers[node.kind, text] = node
+            self.renamed_peers[node.kind, _format_reference(self._context, link)] = node
         self._mark_referenced(node, Referrer(link.record, link.field.name, node))
         return node.ref
 
@@ -304,10 +305,9 @@ class _Resolver:
             diagnosis = _Diagnosis("may be unreadable", detail, "correct that row first")
         else:
             diagnosis = _diagnose(self._context, self._index, link, candidates)
-        text = link.reference.text.replace("__", " / ") if len(link.field.paths) > 1 else link.reference.text
-        if isinstance(link.reference, ParentRow):
-            text = link.reference.location
-        message = f"{self._index.describe(link.record)} refers to {name} {text!r}{diagnosis.detail}."
+        noun = "port" if Composition(self._context.schema).has_cable_ends(link.record.kind, name) else name
+        text = _format_reference(self._context, link)
+        message = f"{self._index.describe(link.record)} refers to {noun} {text!r}{diagnosis.detail}."
         error = UnresolvedReferenceError(message, next_action=diagnosis.advice).about(name)
         _add_error(self._context, link.record, error, self._problems, subject=f"{name} {diagnosis.cause}")
 
@@ -328,61 +328,70 @@ class _Diagnosis(NamedTuple):
     advice: str
 
 
+def _format_reference(context: PlanningContext, link: _Link) -> str:
+    """Return a reference as its author would recognise it: ``sw1 / eth0`` if the mapping has joined two columns."""
+    if isinstance(link.reference, ParentRow):
+        return link.reference.location
+    has_compound_key = any(len(context.mapping.get_name_parts(kind)) > 1 for kind in link.peer_kinds)
+    is_joined = len(link.field.paths) > 1 or (link.field.is_transformed and has_compound_key)
+    return link.reference.text.replace("__", " / ") if is_joined else link.reference.text
+
+
 def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidates: Sequence[str]) -> _Diagnosis:
     reference, field = link.reference, link.field
     kinds = " or ".join(link.peer_kinds) if len(link.peer_kinds) <= _MAX_LISTED_KINDS else field.reference
     if candidates:
         return _Diagnosis(
             cause="is ambiguous",
-            detail=f", which is ambiguous among {kinds}: it could be {' or '.join(candidates)}",
-            advice="choose identifiers that are unique among the peers",
+            detail=f", which is ambiguous: it could be {' or '.join(candidates)}",
+            advice="rename one of these objects, or choose identifiers in the mapping that tell them apart",
         )
     if isinstance(reference, ParentRow):
         return _Diagnosis(
             cause="has an unmapped parent",
             detail=f", which no entry maps to {kinds}",
-            advice="add an entry for the rows that hold the list, or map the peer's name, as in _parent.name",
+            advice="add an entry for the rows that hold the list, or map the parent's name, as in _parent.name",
         )
     if isinstance(reference, UniqueId) and index.find_by_row_id(field, RowId(reference.text)):
         return _Diagnosis(
             cause="has an id for a name",
-            detail=f", which is not the key of any {kinds}, but matches a row id",
-            advice="set reference_by: id on this field if it holds row ids, or else add the peer",
+            detail=f", which is not the key of any {kinds}, but matches the id of a row",
+            advice="if this field holds ids, set reference_by: id on it in the mapping. Otherwise correct the name",
         )
     if isinstance(reference, UniqueId):
         return _Diagnosis(
             cause="has an unknown name",
-            detail=f", which does not exist in the source or at the destination as {kinds}",
-            advice="add the peer to the source or to Infrahub, or filter this row out",
+            detail=f", but no such {kinds} exists in the source or in Infrahub",
+            advice="correct the name. If the name is right, add the missing object to the source or to Infrahub",
         )
     if reference.object_type:
         return _Diagnosis(
             cause=f"has an unknown {reference.object_type}",
             detail=f" of type {reference.object_type}, which is not among the rows mapped to {field.reference}",
-            advice="map the peer to that kind, or exclude this reference with a filter or a transform",
+            advice="add that type to the mapping, or leave out this link with a filter or a transform",
         )
     if index.find_rows(link.peer_kinds, reference.text) or index.find_nodes(link.peer_kinds, reference.text):
         return _Diagnosis(
             cause="has a name for an id",
             detail=f", which is not the id of any row of {kinds}, but matches an object's key",
-            advice="if this field holds keys, map the plain value with reference_by: key. Otherwise add the peer's row",
+            advice="if this field holds keys, map the plain value with reference_by: key. Otherwise correct the id",
         )
     if without_ids := sorted(index.kinds_without_ids.intersection(link.peer_kinds)):
         return _Diagnosis(
             cause="has a peer without ids",
             detail=f" by its id, but the rows of {' and '.join(without_ids)} have no ids",
-            advice="set id_column in the peer's mapping entry to the column that contains the ids",
+            advice="in the mapping of those rows, set id_column to the column that contains the ids",
         )
     if any(kind in context.mapping.kinds for kind in link.peer_kinds):
         return _Diagnosis(
             cause="has an unknown id",
-            detail=f", which does not exist in the source as {kinds}",
-            advice="add the peer to the source, or filter this row out",
+            detail=f", but the source has no {kinds} with that id",
+            advice="correct the id, or check that the source's filters and permissions let the sync read that object",
         )
     return _Diagnosis(
         cause="has an unmapped kind",
-        detail=f", which does not exist in the source, because no entry of this configuration is for {kinds}",
-        advice=f"add an entry for {kinds}, or map the peer's name instead of its id to find it in Infrahub",
+        detail=f" by its id, but the mapping has no entry for {kinds}",
+        advice=f"add an entry for {kinds}, or map the object's name instead of its id to find it in Infrahub",
     )
 
 

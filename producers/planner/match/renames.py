@@ -135,7 +135,7 @@ def _block_rename(rename: Rename, holder: NodeRecord, sources: Sequence[str], pr
     # Deleting the holder in Infrahub would not help, because those sources would create it again.
     names = " and ".join(sources)
     error = PlanningError(
-        f"{rename.node.label} cannot take the key of {holder.label}, which is used by {names}.",
+        f"{rename.node.short_label} cannot be renamed, because {holder.label} has the new key and is used by {names}.",
         next_action=f"rename or remove that object in {names}, and sync that change first",
     )
     problems.block(rename.row.record, error, f"key used by {names}")
@@ -191,20 +191,21 @@ def _hold_reassigned_ids(
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers.get(rename.node.id, "")
         if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
-            sign = f"keys of {kind} have changed again since the earlier renames were rejected"
+            sign = f"the keys of {kind} objects have changed again since the earlier renames were rejected"
         elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
-            sign = "the source's address or id_column has changed since the row ids were recorded"
+            sign = "the source's address or id_column has changed, so its ids may now stand for other objects"
         elif mass_rename:
             sign = mass_rename
         elif _is_in_chain(matches, rename):
-            sign = f"keys of {kind} pass from row to row, as they do when a source reassigns its ids"
+            sign = f"{kind} objects take over each other's keys, so the source may have reassigned its ids"
         elif rename.node.id in missed and _has_new_key(context, rename):
             sign = f"the id of a removed {kind} row is back with a different key, so the source may be reusing ids"
         elif rename.node.id in undecided:
-            sign = f"an earlier pass suspected that these row ids of {kind} were reassigned"
+            sign = f"an earlier sync suspected that the source has reassigned the ids of these {kind} objects"
         else:
             continue
-        hold = Hold(cause="reassigned_ids", reason=f"{sign} (reject the renames to match these rows by key)")
+        advice = "approve if the renames are real, or reject them to match these rows by key"
+        hold = Hold(cause="reassigned_ids", reason=f"{sign} ({advice})")
         writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):
             deletes.setdefault(node.id, hold)
@@ -240,7 +241,7 @@ def _explain_mass_rename(
         is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1
         is_majority = 2 * count > tracked[kind]
         if is_many and is_majority:
-            return f"{count:,} of {tracked[kind]:,} objects of {kind} change their key, which suggests a rebuilt source"
+            return f"{count:,} of {tracked[kind]:,} {kind} objects are renamed, which suggests a rebuilt source"
     return None
 
 

@@ -61,7 +61,7 @@ def check_missing_ids(
         location = f"schema_mapping.{entry.index} ({entry.kind})"
         if (entry.kind, entry.row_set) not in with_ids and context.claims.has_row_ids(entry.kind, entry.row_set):
             raise PlanningError(
-                f"The ledger has recorded row ids for {location}, but the rows of {entry.row_set} no longer have any.",
+                f"The rows of {entry.row_set} had ids in earlier syncs, but no longer have any ({location}).",
                 next_action="set the entry's id_column to the column with the ids (version 0.3.0 used the first "
                 "column that ends in _id), or sync once with track_renames: false",
             )

@@ -150,10 +150,10 @@ def _describe_similar_nodes(context: PlanningContext, similar_nodes: Mapping[Row
     for row, node in list(similar_nodes.items())[:MAX_EXAMPLES]:
         new, existing = format_object(row.kind, row.ref.identity), format_object(node.kind, node.identity or {})
         sources = " and ".join(context.claims.list_other_claimants(node.id))
-        examples.append(f"the new {new} looks like {existing} of {sources}")
+        examples.append(f"the new {new} looks like {existing}, which comes from {sources}")
     if omitted := len(similar_nodes) - len(examples):
         examples.append(f"and {omitted:,} more")
     return (
-        f"{', '.join(examples)} "
-        "(to enrich the existing objects instead, set update_only on the entry and the match option on its identifier)"
+        f"{'; '.join(examples)} (if they are the same object, correct the name in the source, "
+        "or set update_only on the mapping's entry and the match option on its identifier)"
     )

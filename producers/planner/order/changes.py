@@ -295,7 +295,7 @@ def _diagnose_cycle(
         elif doubts_row_ids:
             error = InvalidRowError(
                 f"{draft.row.label} swaps its key with another object: {path}.",
-                next_action="if the rows describe different objects than before, reject the held renames; "
+                next_action="if the rows describe different objects than before, reject the waiting renames; "
                 "otherwise give one of the objects a temporary key in Infrahub",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
@@ -309,7 +309,7 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "replaced while in use")
         else:
             names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
-            swapped = f"its {' and '.join(names)}" if names else "a unique value or a peer"
+            swapped = f"its {' and '.join(names)}" if names else "a unique value or a link"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
                 next_action="give one of the objects a temporary value in Infrahub, and plan again",

@@ -222,7 +222,7 @@ def _skip_lost_values(item: DesiredObject, conflicts: Sequence[_Conflict], probl
             lost_peers = {conflict.peer for conflict in lost}
             item = item.with_field(name, tuple(peer for peer in item.peers[name] if peer not in lost_peers))
         elif item.node is None and _is_needed_for_create(item, name):
-            reason = f"it cannot be created without {name}, and another source links that peer to a different object"
+            reason = f"it cannot be created without {name}, and another source links that {name} to a different object"
             problems.skip(item.record, reason, disposition=lost[0].details.disposition)
         else:
             item = _leave_unchanged(item, name)

@@ -106,6 +106,6 @@ def skip_kept_deletions(context: PlanningContext, matches: Matches, problems: Pr
     rows = [row for row in matches.rows if row.ref in run_ids and matches.get_node(row) is None]
     deleted = find_deleted_nodes(context, rows)
     for row in deleted:
-        reason = f"it was deleted in Infrahub, and that edit was kept in run {run_ids[row.ref]}"
+        reason = f"it was deleted by hand in Infrahub, and that manual edit was kept in run {run_ids[row.ref]}"
         problems.skip(row.record, reason, disposition="left_alone")
     return set(deleted.values())

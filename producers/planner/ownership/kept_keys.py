@@ -73,7 +73,7 @@ def _skip_row(matches: Matches, row: Row, kept: ObjectRef, problems: Problems) -
     advice = "give the object the same key in Infrahub and in all sources"
     if depends_on_doubted_id(matches, [row.ref]):
         # An error would refuse the plan, and nobody could reject the renames that probably cause this.
-        advice = f"if the rows describe different objects than before, reject the held renames; otherwise {advice}"
+        advice = f"if the rows describe different objects than before, reject the waiting renames; otherwise {advice}"
         problems.block(row.record, InvalidRowError(message, next_action=advice), "doubted key cannot be kept")
     else:
         problems.add_error(row.record, InvalidRowError(message, next_action=advice), "key cannot be kept")

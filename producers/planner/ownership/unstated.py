@@ -336,4 +336,4 @@ def warn_about_unstated_values(
         examples.append(f"and {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
     count = sum(len(names) for _, names in objects)
     values = format_count(count, "value")
-    return [f"{context.source} no longer supplies {values}, which this plan does not erase: {'; '.join(examples)}."]
+    return [f"Infrahub keeps {values} that {context.source} no longer supplies: {'; '.join(examples)}."]

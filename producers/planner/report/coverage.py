@@ -99,7 +99,7 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
     reasons += {skipped.unlink.field: skipped.reason for skipped in item.skipped_unlinks}.values()
     for conflict in item.conflicts:
         if conflict.is_lost:
-            field = f"{conflict.field} of a peer" if conflict.peer else conflict.field
+            field = f"{conflict.field} of a linked object" if conflict.peer else conflict.field
             reasons.append(f"{field} is owned by {conflict.owner}")
     return "; ".join(dict.fromkeys(reasons)) or None
 
@@ -151,7 +151,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
 
 
 def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iterator[CoverageLine]:
-    undated = f"{format_duration(context.sync.prune_after or 0)} after the release"
+    undated = f"{format_duration(context.sync.prune_after or 0)} after the removal is recorded"
     for node_id, due_at in plan.postponed.items():
         node = context.destination.nodes[node_id]
         when = undated if due_at == AFTER_RELEASE else f"at {due_at}"
@@ -327,10 +327,10 @@ class _LineBuilder:
             if node.ref is None:
                 yield self._cover_unmatchable(node, node.unidentified_reason)
             elif len(self._context.destination.find(node.ref)) > 1:
-                yield self._cover_unmatchable(node, "other objects in Infrahub have the same identity")
+                yield self._cover_unmatchable(node, "other objects in Infrahub have the same key")
             elif referrer := matches.referenced.get(node.id):
                 entry = self._context.mapping.kinds[node.kind].entries[0]
-                reason = f"in use as a peer of {referrer.path}"
+                reason = f"still in use by {referrer.path}"
                 yield self._build_line(entry, identity=node.ref.identity, destination_id=node.id, reason=reason)
 
     def _cover_unmatchable(self, node: NodeRecord, reason: str) -> CoverageLine:

@@ -24,12 +24,12 @@ from producers.planner.problems import RootCause, get_blocked_delete_cause
 
 _CONFLICT_ADVICE = "make the sources agree, or choose a value in the dashboard or with `apply-ledger resolve`"
 _KEY_CONFLICT_ADVICE = (
-    f"if both sources mean the same object, {_CONFLICT_ADVICE}. If they mean different objects that once had the "
-    "same key, delete this object in Infrahub, so that each source creates its own"
+    f"{_CONFLICT_ADVICE}. If the sources mean two different objects, delete this object in Infrahub, so that each "
+    "source creates its own"
 )
 _BLOCKED_DELETE_ADVICE = (
-    "remove the blocking objects or links from Infrahub and from every source that has them, "
-    "or put the row back into the source"
+    "to delete it, first remove the blocking objects or links from Infrahub and from every source that has them. "
+    "To keep it, put its row back into the source"
 )
 _DISPLACED_ADVICE = (
     f"{_BLOCKED_DELETE_ADVICE}. A renamed row needs this object's key. If another source still uses that key to link "
@@ -67,9 +67,9 @@ def require_valid_rows(source: str, computed: ComputedPlan) -> None:
         return
     dependents, unlinked = computed.problems.count_dependents(), computed.problems.count_unlinked()
     raise PlanRefusedError(
-        f"Some rows of {source} cannot be planned.",
+        f"Some rows of {source} have problems.",
         findings=group_occurrences(_iter_row_faults(computed), dependents, unlinked),
-        next_action="correct the source or the mapping, or plan the rest with --continue-on-error",
+        next_action="correct the source or the mapping, or use --continue-on-error to go on without these rows",
     )
 
 
@@ -128,7 +128,10 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     kind, identity = conflict.locate(line.kind, line.identity)
     label = format_object(kind, identity)
     value, owner_value = conflict.format_values(kind)
-    message = f"{conflict.owner} owns {conflict.field} of {label} with {owner_value}, but {source} has {value}."
+    message = (
+        f"Two sources disagree about the {conflict.field} of {label}: "
+        f"the owner, {conflict.owner}, has {owner_value}, but {source} has {value}."
+    )
     # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
     advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE
     finding = Finding(code=OwnershipConflictError.code, message=message, next_action=advice)

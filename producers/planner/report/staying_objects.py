@@ -30,7 +30,6 @@ from typing import NamedTuple
 
 from ledger.core.text import format_count
 from ledger.plan.changes import Change
-from ledger.plan.describe import format_object
 from ledger.plan.model import collect_removed
 from ledger.plan.report import MAX_EXAMPLES
 from producers.planner.extract.records import NodeRecord
@@ -91,11 +90,11 @@ def _list_dropped_nodes(context: PlanningContext, computed: ComputedPlan) -> lis
 
 
 def _explain_reference(node: NodeRecord, referrer: Referrer) -> _Explanation:
-    target = "it" if referrer.peer.id == node.id else f"its {_format_name(referrer.peer)}"
+    target = "it" if referrer.peer.id == node.id else f"its {referrer.peer.short_label}"
     return _Explanation(
         node,
         reason=f"{referrer.record.location} still refers to {target} in {referrer.path}",
-        remedy="Remove or correct every row that refers to such an object, or restore the object's own row.",
+        remedy="To retire such an object, remove or correct every row that refers to it. To keep it, restore its row.",
     )
 
 
@@ -131,15 +130,12 @@ def _describe_other_users(context: PlanningContext, node: NodeRecord) -> str:
 
 def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
     ordered = sorted(explanations, key=_rank_as_example)
-    examples = [f"{_format_name(item.node)} stays, because {item.reason}" for item in ordered[:MAX_EXAMPLES]]
+    examples = [f"{item.node.short_label} stays, because {item.reason}" for item in ordered[:MAX_EXAMPLES]]
     if omitted := len(ordered) - len(examples):
         examples.append(f"and {omitted:,} more")
-    summary = f"{source} no longer has {format_count(len(ordered), 'object')}: {'; '.join(examples)}."
+    objects = format_count(len(ordered), "object")
+    summary = f"Infrahub keeps {objects} that {source} no longer has: {'; '.join(examples)}."
     return f"{summary} {ordered[0].remedy}".rstrip()
-
-
-def _format_name(node: NodeRecord) -> str:
-    return node.label if node.ref is None else format_object(node.kind, node.ref.identity)
 
 
 def _rank_as_example(explanation: _Explanation) -> tuple[int, str]:

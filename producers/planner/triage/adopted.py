@@ -18,7 +18,7 @@ from ledger.plan.ids import TargetId
 from producers.planner.deletes.prune import is_adopted, is_own
 from producers.planner.model import ComputedPlan, PlanningContext
 
-_ADOPTED = Hold(cause="unconfirmed_delete", reason="it deletes objects that this ledger did not create")
+_ADOPTED = Hold(cause="unconfirmed_delete", reason="it deletes objects that apply-ledger did not create")
 
 
 def hold_adopted_deletes(context: PlanningContext, content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:

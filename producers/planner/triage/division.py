@@ -167,7 +167,7 @@ def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> li
     if not count:
         return []
     changes = format_count(count, "later change")
-    return [f"{changes} will be planned by the first pass after run {standing.run_id} is approved or rejected."]
+    return [f"{changes} will be planned after run {standing.run_id} is approved or rejected."]
 
 
 def _summarise_grace(content: PlanContent) -> GraceSummary:
@@ -229,7 +229,7 @@ def _judge_full_plan(
     content = _skip_as_problems(content, retries.skipped)
     if request.retry_policy.only_relinks:
         content = skip_with_dependents(
-            content, dict.fromkeys(content.targets, "the pass has stopped at a failed write"), "problem"
+            content, dict.fromkeys(content.targets, "the sync has stopped at a failed write"), "problem"
         )
     content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)

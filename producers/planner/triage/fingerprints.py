@@ -34,6 +34,9 @@ Versions up to 0.5.0 read such a path as null. So ``tags.slug != no-sync`` start
 edited it.
 """
 
+_SETTING_NAMES = {"key mapping": "mapping", "mapped kinds": "mapping", "reach of the filters": "filters"}
+"""What messages call a fingerprint, if not by its recorded name."""
+
 _FINGERPRINT_BYTES = 4
 _CONNECTION_SETTINGS = (
     "timeout",
@@ -52,9 +55,15 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
     if current is None or confirmed is None:  # A document or a revert has no such settings.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.
-        return f"the ledger does not know the earlier settings of {context.source}"
-    changed = [name for name in current if current[name] != confirmed.get(name)]
-    return f"the {' and the '.join(changed)} of {context.source} changed" if changed else None
+        return f"the earlier settings of {context.source} are unknown"
+    changed = [_SETTING_NAMES.get(name, name) for name in current if current[name] != confirmed.get(name)]
+    if not changed:
+        return None
+    if "mapping" in changed:  # A new entry brings its own filters, so naming them too would say nothing.
+        changed = [name for name in changed if name != "filters"]
+    names = list(dict.fromkeys(changed))
+    verb = "have" if len(names) > 1 or names == ["filters"] else "has"
+    return f"the {' and the '.join(names)} of {context.source} {verb} changed"
 
 
 def can_hide_kind(context: PlanningContext, kind: str) -> bool:
@@ -112,7 +121,7 @@ def find_added_kinds(
 def compute_fingerprints(
     loaded: LoadedConfiguration, settings: Mapping[str, Any], mapping: CompiledMapping
 ) -> dict[str, str]:
-    """Return the fingerprints, each under the name by which messages refer to it.
+    """Return the fingerprints, each under the name that plans record.
 
     Changing a name, or how a fingerprint is computed, counts as a change of every sync.
 

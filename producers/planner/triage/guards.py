@@ -26,7 +26,8 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        hold = Hold(cause="source_changed", reason=f"{changed_settings}, so missing rows may still exist in the source")
+        advice = "check that the missing objects are really gone from the source"
+        hold = Hold(cause="source_changed", reason=f"{changed_settings} ({advice})")
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:
             is_removal = change.cascade or change.starts_grace_period
@@ -35,7 +36,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     for delete in deletes:
         for member in delete.cascade or ():
             if other := context.ledger.decisions.requested_claims.get(member.id):  # Its claim waits with its update.
-                reason = f"it deletes objects that {other} has asked to update"
+                reason = f"it deletes objects that source {other} has asked to update"
                 holds.append((delete.target, Hold(cause="claimed_elsewhere", reason=reason)))
     if destination_change := context.ledger.destination_change:
         hold = Hold(cause="destination_changed", reason=destination_change)
@@ -45,6 +46,6 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
 
 def _hold_all_deletes(context: PlanningContext) -> Iterator[Hold]:
     if not context.options.prune_mode:
-        yield Hold(cause="unconfirmed_delete", reason="it deletes without --prune")
+        yield Hold(cause="unconfirmed_delete", reason="it deletes objects without --prune")
     if context.sync.incomplete_read:
         yield Hold(cause="incomplete_source", reason=f"{context.sync.incomplete_read}, so missing rows may still exist")

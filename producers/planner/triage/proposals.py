@@ -98,7 +98,7 @@ class ProposalQueue:
         written = ready.written_targets
 
         if self._outdated:
-            withdrawn, cause = self._outdated, "a fresh plan would omit, alter or hold"
+            withdrawn, cause = self._outdated, "a fresh plan would omit, alter or ask about"
         else:  # Only a pass that writes directly can replace proposed changes. Other passes skip them as queued.
             withdrawn = [change for change in ledger.decisions.proposed if change.target in written]
             cause = "it replaces"
@@ -187,7 +187,7 @@ def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dic
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
     need_safe_plan = find_dependents(content.changes, content.targets - in_held_plan)
-    return dict.fromkeys(need_safe_plan, "it is held, and depends on a change that must be merged first")
+    return dict.fromkeys(need_safe_plan, "it needs approval, and depends on a change that must be merged first")
 
 
 def _skip_mixed_writes(

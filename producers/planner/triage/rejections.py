@@ -17,11 +17,12 @@ from collections import Counter
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldItem
 from ledger.plan.changes import PlanContent
 from ledger.plan.derived import omit_derived
 from ledger.plan.ids import TargetId
-from ledger.plan.split import explain_dependents, find_dependents, skip_changes
+from ledger.plan.split import find_dependents, name_change, skip_changes
 from producers.planner.triage.earlier_changes import EarlierChanges, iter_rejected_repeats
 from producers.planner.triage.wanted import WantedPlan
 
@@ -54,17 +55,17 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
     """Return the wanted changes that were rejected or depend on a rejected change, classified as kept or rejected."""
     changes = wanted.content.changes
     rejected_by_run = _count_rejected_values(wanted, earlier)
-    reasons = {}
+    approvals: dict[TargetId, Approval] = {}  # The request in which each change was rejected.
     keeping_runs: dict[TargetId, str] = {}  # For each change, the run that kept its object or a blocking object.
     rejected: set[TargetId] = set()
     for item, repeat in iter_rejected_repeats(wanted, earlier):
-        reasons[repeat.target] = f"{repeat.action or 'release'} {item.approval.describe_rejection()}"
+        approvals[repeat.target] = item.approval
         if repeat.cascade and isinstance(item, HeldChange) and item.keeps_objects:
             keeping_runs[repeat.target] = item.approval.run_id
         else:
             rejected.add(repeat.target)
             rejected_by_run[item.approval.run_id] += 1
-    if not reasons:
+    if not approvals:
         return Rejections({}, {}, rejected_by_run, {})
 
     # The dependents of a kept delete are skipped too. Infrahub is out of date if that skips a write which nobody has
@@ -85,13 +86,30 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
         if skipped.delays_new_peers and skipped.unlink.peer.id in kept_nodes:
             rejected_by_run[kept_nodes[skipped.unlink.peer.id]] += 1
 
-    reasons = explain_dependents(wanted.content, reasons)
+    reasons = _explain_rejections(wanted.content, approvals)
     return Rejections(
         rejected={target: reason for target, reason in reasons.items() if target in rejected},
         kept={target: reason for target, reason in reasons.items() if target not in rejected},
         rejected_by_run=rejected_by_run,
         kept_by_run=dict(Counter(kept_nodes.values())),
     )
+
+
+def _explain_rejections(content: PlanContent, approvals: Mapping[TargetId, Approval]) -> dict[TargetId, str]:
+    """Return why each rejected change is skipped, and why each of their dependents is."""
+    changes = {change.target: change for change in content.changes}
+    reasons = {}
+    for target, approval in approvals.items():
+        reasons[target] = f"{changes[target].action or 'release'} {approval.describe_rejection()}"
+    for dependent, target in find_dependents(content.changes, approvals).items():
+        rejection = approvals[target].rejection
+        person = rejection.principal.name if rejection else "somebody"
+        name = name_change(changes[target])
+        if changes[dependent].action == changes[target].action == "delete":
+            reasons[dependent] = f"it stays, because {person} kept {name}"
+        else:
+            reasons[dependent] = f"it depends on a change to {name}, which {person} rejected"
+    return reasons
 
 
 def _find_kept_nodes(content: PlanContent, keeping_runs: Mapping[TargetId, str]) -> dict[str, str]:

@@ -31,7 +31,7 @@ from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.operations import build_operation
 
 _REASON = "restores the links that were removed for a replacement which has failed"
-_POSTPONED = "it waits for the next plan, because this plan first restores links that a failed replacement removed"
+_POSTPONED = "it waits for the next sync, because this one first restores the links that a failed run had removed"
 
 
 def restore_links(

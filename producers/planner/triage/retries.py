@@ -40,9 +40,7 @@ from producers.planner.request import PlanRequest
 _MAX_ORDERED = 10
 """The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
-_RETRY_ADVICE = (
-    "Later passes retry the write at increasing intervals. To retry now, trigger the sync or run it without --yes"
-)
+_RETRY_ADVICE = "Later syncs try again, at increasing intervals. To retry now, trigger the sync or run it without --yes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -157,7 +155,7 @@ def _describe_repeats(line: CoverageLine, write: UnstableWrite) -> Occurrence:
     subject = name if write.field is None else f"The {write.field} of {name}"
     finding = Finding(
         code=PlanningError.code,
-        message=f"{subject} does not persist in Infrahub, although {write.attempts.count:,} passes have written it.",
+        message=f"{subject} does not stay in Infrahub, although {write.attempts.count:,} syncs have written it.",
         next_action="stop whatever undoes the write, or map the value in the form that Infrahub stores; "
         f"`apply-ledger drift` shows what Infrahub has now. {_RETRY_ADVICE}",
     )

@@ -97,7 +97,7 @@ def _explain_unknown(context: PlanningContext, matches: Matches, term: str) -> S
     has_kind = term.partition(" ")[0] in context.schema.kinds
     known = {f"{item.kind} {item.name}" if has_kind else item.name for item in iter_objects(context, matches)}
     suggestion = with_close_match(term, known.union(context.schema.kinds))
-    reason = f"neither the source nor the destination has a mapped object or a kind named {suggestion}"
+    reason = f"neither the source nor Infrahub has a mapped object or a kind named {suggestion}"
     return SelectedObject(term=term, label=term, outcome="unknown", reason=reason)
 
 
@@ -130,7 +130,7 @@ def _judge_line(line: CoverageLine, holds: Sequence[Hold]) -> _Verdict:
     if holds:
         own_holds = select_holds(holds, line.hold, keeps_object=line.action == "update")
         reasons = " and ".join(hold.reason for hold in own_holds)
-        return "held", f"its {outcome} waits, because {reasons or 'it needs another held change'}"
+        return "held", f"its {outcome} waits, because {reasons or 'it needs another change that waits'}"
     return outcome, f"{description}; {line.reason}" if line.reason else description
 
 

@@ -68,7 +68,7 @@ def _can_skip_choice(draft: Draft, name: str) -> bool:
 
 def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
     """Validate every create and update against the schema, as the writer will before its first write."""
-    context.progress("checking operations", 0, len(drafts))
+    context.progress("checking changes", 0, len(drafts))
     for draft in drafts:
         reported = draft.row.invalid_fields
         for error in validate_operation(draft.operation, context.schema, planning=True, ignored_fields=reported):

@@ -188,7 +188,7 @@ def _report_same_name_node(
     if problems.is_skipped(item.record):  # An earlier stage has found the cause.
         return
     if parent is not None and problems.is_skipped(parent):
-        reason = "the row, or a linked object that identifies it, matches several objects at the destination"
+        reason = "the row, or a linked object that identifies it, matches several objects in Infrahub"
         problems.skip(item.record, reason, because=parent)
         return
     error = PlanningError(

@@ -24,6 +24,7 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ledger.infrahub.composition import Composition
 from ledger.plan.model import NODE_ID
 from producers.errors import InvalidRowError
 from producers.planner.extract.records import NodeRecord
@@ -124,20 +125,30 @@ class _Reporter:
     def __init__(self, context: PlanningContext, diff: Diff, problems: Problems) -> None:
         self._nodes = context.destination.nodes
         self._objects = diff.objects
+        self._composition = Composition(context.schema)
         self._problems = problems
 
     def add_error(self, draft: Draft, name: str, subject: str, problem: str, advice: str) -> None:
         """Report that a field cannot be written, which skips its row. Errors with one ``subject`` are grouped."""
-        if not self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
-            message = f"Field {name!r} of {_describe_with_current_name(draft.desired)} cannot be written: {problem}."
-            self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
+        if self._problems.is_skipped(draft.record):  # The first problem of a row often causes the others.
+            return
+        label = _describe_with_current_name(draft.desired)
+        if self.is_cable_end(draft, name):
+            message = f"{label} cannot be connected: {problem}."
+        else:
+            message = f"Field {name!r} of {label} cannot be written: {problem}."
+        self._problems.add_error(draft.record, InvalidRowError(message, next_action=advice), f"{name} {subject}")
+
+    def is_cable_end(self, draft: Draft, name: str) -> bool:
+        """Return whether a field is the list of a cable's ports."""
+        return name in draft.desired.kind.relationships and self._composition.has_cable_ends(draft.row.kind, name)
 
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object for use in an error about a different object."""
         if item := self._objects.get(object_id):
             return _describe_with_current_name(item) if NODE_ID in item.row.ref.identity else item.row.peer_label
         node = self._nodes.get(object_id)
-        return object_id if node is None else node.label
+        return object_id if node is None else node.short_label
 
 
 def _describe_with_current_name(item: DesiredObject) -> str:
@@ -212,10 +223,10 @@ def _check_removals(end: LimitedEnd, deleted_ids: Set[str], reporter: _Reporter)
         # ``_check_links`` has already handled sites whose end is optional, so this site's end is mandatory. Infrahub
         # refuses the delete while the link exists, and refuses the write while the device exists.
         problem = f"{peer} can be neither deleted nor unlinked first, because both ends of the link are mandatory"
-        advice = "keep the peer, or make one end of the relationship optional in the schema"
+        advice = "keep the linked object, or make one end of the relationship optional in the schema"
     else:
         problem = f"{peer} would lose its mandatory {name}"
-        advice = f"set {name} on the peer instead of this field"
+        advice = f"map the {name} of the linked object instead of this field"
     for removal in end.removals.values():
         reporter.add_error(removal.draft, removal.own_end.name, "is required by its peer", problem, advice)
     return []
@@ -253,15 +264,20 @@ def _wait_for_capacity(end: LimitedEnd, addition: LinkChange, holder: ObjectId, 
 
 def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
     peer, name = reporter.describe(end.peer_id), end.relationship.name
-    limit = f"one {name}" if end.capacity == 1 else f"{end.capacity} peers in {name}"
-    advice = "remove the other link"
+    limit = f"one {name}" if end.capacity == 1 else f"{end.capacity} links in {name}"
+    advice = "correct this row, or remove the other link first"
     if not end.peer_maps_end and len(end.additions) == 1:
-        advice = f"set {name} on the peer to move it, or {advice}"
+        advice = f"{advice}. To let the sync move such links, map the {name} of the linked object instead"
+    cable_advice = "correct the port, or remove the other cable from its source or from Infrahub"
     first, second = sorted(end.final_holders)[:2]
     for addition in end.additions.values():
-        other = second if addition.object_id == first else first
-        problem = f"{peer} can have only {limit}, and is also linked to {reporter.describe(other)}"
-        reporter.add_error(addition.draft, addition.own_end.name, "has a taken peer", problem, advice)
+        other = reporter.describe(second if addition.object_id == first else first)
+        draft, field = addition.draft, addition.own_end.name
+        if reporter.is_cable_end(draft, field):
+            reporter.add_error(draft, field, "has a taken peer", f"{peer} is also used by {other}", cable_advice)
+        else:
+            problem = f"{peer} can have only {limit}, and is also linked to {other}"
+            reporter.add_error(draft, field, "has a taken peer", problem, advice)
 
 
 # Unique values
@@ -277,7 +293,9 @@ def _check_unique_values(draft: Draft, unique_values: UniqueValues, reporter: _R
         other = next((holder for holder in unique_values.get_final_holders(value) if holder != draft.desired.id), None)
         if other is not None and draft.node is not None:  # For a create, ``check_collisions`` reports this.
             problem = f"{', '.join(fields)} must be unique, and {reporter.describe(other)} has the same value"
-            reporter.add_error(draft, changed[0], "is not unique", problem, "change one object's value")
+            reporter.add_error(
+                draft, changed[0], "is not unique", problem, "correct the value of one of the two objects"
+            )
         for releaser_id in unique_values.list_releasers(value):
             # Any of the fields can be the one that waits. If two objects swap values, only a field that can be null
             # for a while breaks the cycle, so prefer that.

@@ -75,7 +75,7 @@ def check_templated_creates(
     for draft in duplicates:
         problems.skip(
             draft.record,
-            "Infrahub may create it from a template, so it waits for a second pass of the sync",
+            "it waits until its parent exists, because Infrahub may create it from a template",
             disposition="held",
         )
     # A create cannot send a null peer, so the object gets the template's peer, which the next pass removes.

@@ -156,7 +156,7 @@ class FileSource(ABC):
         target = Path(os.path.realpath(path))
         if not target.is_relative_to(self._directory):
             raise ConfigurationError(
-                f"The endpoint {endpoint!r} leads to {target}, which is outside the source directory.",
+                f"The name {endpoint!r} in the mapping leads to {target}, which is outside the source directory.",
                 next_action="copy the file into the directory, or correct the mapping or the directory",
             )
 

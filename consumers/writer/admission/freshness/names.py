@@ -49,7 +49,7 @@ async def find_misnamed(
         # ``after_plan`` knows the peers that the plan renames, but not those that it deletes. A plain lookup does.
         before_plan = NodeLookup(reader, schema)
         for node, identity, _ in await _find_mismatches(before_plan, suspects):
-            misnamed.append(f"{format_object(node.kind, identity, secrets=secrets)} (node {node.id})")
+            misnamed.append(f"{format_object(node.kind, identity, secrets=secrets)} (Infrahub id {node.id})")
     return list(dict.fromkeys(misnamed))
 
 
