@@ -79,7 +79,7 @@ def test_field_that_is_changed_back_is_a_problem(cli: CommandLine) -> None:
     sync_as(cli, "tags", "lukewarm")
     for is_fourth_write in (False, False, True):
         cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
-        assert ("does not persist" in sync_as(cli, "tags", "lukewarm")) is is_fourth_write
+        assert ("does not stay" in sync_as(cli, "tags", "lukewarm")) is is_fourth_write
     cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
     [drift] = cli.read(0, "drift", "--branch", cli.branch)
     assert (drift["status"], drift["current"], drift["repeats"]) == ("changed", "edited", 4)

@@ -273,7 +273,7 @@ def test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked(
 
     # The rename of the switch still waits, so the new row has ends that do not exist.
     names |= {n: f"core{n}" for n in renamed}
-    assert "'core1__p1', which does not exist" in sync()
+    assert "'core1__p1', but no such" in sync()
     assert site.read_cables() == before
 
     for n in renamed:

@@ -44,7 +44,7 @@ async def test_repeated_object_fails_extraction(tmp_path: Path, concurrent: bool
     loaded = write_config(tmp_path, {"tags": [{"id": 1, "name": "t1"}]}, [TAGS])
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(loaded, destination, tmp_path, concurrent_load=concurrent)
-    assert "BuiltinTag objects of the destination" in caught.value.message
+    assert "BuiltinTag objects in Infrahub" in caught.value.message
     assert "twice" in caught.value.message
     assert not list(tmp_path.glob("small/*/plan"))
 
@@ -64,7 +64,7 @@ async def test_source_count_mismatch_fails_extraction(tmp_path: Path, monkeypatc
     rows: Rows = {"tags": [{"id": n, "name": f"t{n}"} for n in range(2)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
-    assert "2 rows after reporting a total of 3" in caught.value.message
+    assert "after reporting a total of 3" in caught.value.message
 
 
 @pytest.mark.parametrize("concurrent", [True, False])

@@ -189,7 +189,7 @@ async def test_marker_in_a_filtered_column_deletes_only_if_the_filter_names_it(
 @pytest.mark.parametrize(
     ("name", "problem"),
     [
-        ("TBD", "LabHost (sheet row 2): The cell Name is marked as unknown, but the identifier name needs a value."),
+        ("TBD", "LabHost (sheet row 2): Name is 'TBD', which counts as unknown"),
         ("x" * 21, "at most 20 characters"),
     ],
 )
@@ -310,7 +310,7 @@ async def test_advice_on_a_missing_choice_quotes_no_secret(lab: Lab) -> None:
         ({"Device": "TBD", "Port": ""}, {"sw1"}, None),
         ({"Device": "sw2"}, {"sw1"}, None),
         ({"Device": "", "Port": "eth0"}, {"sw1"}, "The reference 'port' is incomplete without Device."),
-        ({"Device": "sw2", "Port": "eth9"}, {"sw1"}, "refers to port 'sw2 / eth9', which does not exist"),
+        ({"Device": "sw2", "Port": "eth9"}, {"sw1"}, "refers to port 'sw2 / eth9', but no such"),
         ({"Device": {"name": "sw2"}, "Port": "eth0"}, {"sw1"}, "needs a name in Device"),
     ],
 )

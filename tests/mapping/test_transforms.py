@@ -94,8 +94,17 @@ def test_text_that_is_no_number_fails_its_row_without_being_quoted(conversion: s
     ],
 )
 def test_null_that_is_joined_into_text_fails_its_row(expression: str) -> None:
-    with pytest.raises(InvalidRowError, match="joins a missing value"):
+    with pytest.raises(InvalidRowError, match="cannot handle a missing value"):
         _transform({"site": "ams", "rack": None}, ("name", expression))
+
+
+@pytest.mark.parametrize(
+    ("expression", "column"),
+    [("'core' in role | lower", "role"), ("role.split('-')", "role"), ("rack.height > 40", "rack.height")],
+)
+def test_expression_that_fails_on_a_null_names_the_column(expression: str, column: str) -> None:
+    with pytest.raises(InvalidRowError, match=rf"this row has no {column}\)"):
+        _transform({"role": None, "rack": {"height": None}}, ("result", expression))
 
 
 @pytest.mark.parametrize(

@@ -45,8 +45,9 @@ async def test_create_is_held_if_it_differs_from_another_source_only_in_case_or_
     assert run.held is not None
     (hold,) = list(run.held.manifest.holds or [])
     assert hold.cause == "similar_key"
-    assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a' of netbox, ")
-    assert "2 more (to enrich the existing objects instead, set update_only on the entry and the match" in hold.reason
+    assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a', which comes from netbox")
+    assert "and 2 more" in hold.reason
+    assert "set update_only" in hold.reason
 
 
 async def test_whole_key_counts_and_children_wait_with_their_parent(lab: Lab) -> None:
@@ -70,7 +71,8 @@ async def test_dropped_object_is_named_once_with_the_source_that_keeps_it(lab: L
     await lab.sync("netbox", hosts("a", "b", "c", "own"))
     await lab.sync("cmdb", hosts("a"))
     run = await lab.sync("netbox", hosts("b", "c"))
-    assert run.warnings == ("netbox no longer has 1 object: LabHost 'a' stays, because cmdb still has it.",)
+    (warning,) = run.warnings
+    assert "LabHost 'a' stays, because cmdb still has it" in warning
     assert (run.findings, run.held) == ((), None)
     assert (await lab.plan("netbox", hosts("b", "c"))).warnings == ()
 
@@ -80,7 +82,7 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
     for source in ("netbox", "cmdb", "noc"):
         await lab.sync(source, shared)
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
-    assert warning.startswith("netbox no longer has 5 objects: LabHost 'z' stays, because cmdb and noc still have")
+    assert "5 objects that netbox no longer has: LabHost 'z' stays, because cmdb and noc still have" in warning
     assert warning.endswith("LabPort 'z / eth1' stays, because cmdb and noc still have it; and 2 more.")
 
 

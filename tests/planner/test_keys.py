@@ -128,12 +128,12 @@ async def test_object_of_a_sibling_kind_with_the_same_name_is_another_object(pip
 
 
 @pytest.mark.rules("P61", "P62", "G11")
-@pytest.mark.parametrize("other", ["new", "unchanged", "updated by this plan", "only at the destination"])
+@pytest.mark.parametrize("other", ["new", "unchanged", "updated by this plan", "only in Infrahub"])
 async def test_create_that_would_overwrite_another_object_names_both(pipeline: Pipeline, other: str) -> None:
     if other != "new":
         pipeline.add("LabDevice", name="r1", notes="old", site=pipeline.add("LabSite", name="dc1", asset="dc1"))
     first = {"name": "r1", "site": "dc1", "notes": "new" if other == "updated by this plan" else "old"}
-    if other == "only at the destination":  # A single row with the key of that object would be an update of it.
+    if other == "only in Infrahub":  # A single row with the key of that object would be an update of it.
         first["site"] = "dc3"
     rows: Rows = {"sites": SITE_ROWS, "devices": [first, {"name": "r1", "site": "dc2"}]}
     error = await refuse(pipeline, rows, SITES, DEVICES)
@@ -200,7 +200,7 @@ async def test_children_of_duplicates_are_counted_but_not_reported(pipeline: Pip
     rooms = [{"name": "r", "site": {"id": number}} for number in (1, 2)]
     error = await refuse(pipeline, {"sites": sites, "rooms": rooms}, SITES, ROOMS)
     assert [finding.message.split()[0] for finding in list_occurrences(error.findings)] == ["LabSite", "LabSite"]
-    assert "also affects 2 other objects." in str(error.findings[0])
+    assert "keeps 2 other objects" in str(error.findings[0])
 
 
 @pytest.mark.rules("P22", "P50", "P61", "P63", "P65", "G5", "G11")

@@ -198,7 +198,7 @@ async def test_swaps_of_unique_values_take_turns_at_null(pipeline: Pipeline) -> 
         (numbered("Segment", [1, 2]), numbered("Segment", [2, 1]), "swaps its number"),
         (numbered("Asset", [1, 2, None]), numbered("Asset", [2, 1, None]), "neither can be left empty"),
         (numbered("Segment", [1, 2]), numbered("Segment", [2]), "number must be unique"),
-        (ports(p=["a"]), ports(q=["a"]), "can have only one port.*Set port on the peer"),
+        (ports(p=["a"]), ports(q=["a"]), "can have only one port.*map the port of the linked object"),
         (ports(p=[]), ports(p=[]) | {"Address": {"a": {"port": "p"}}}, "contradicts it in addresses"),
         (ports(p=[]), host(ports=[]), "would lose its mandatory host"),
     ],

@@ -105,7 +105,7 @@ async def test_all_unresolved_references_are_listed(tmp_path: Path) -> None:
     findings = await _plan_expecting_errors(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 2
     assert all("UnresolvedReferenceError" in text and "vlan_group" in text for text in findings)
-    assert all("Add the peer to the source" in text for text in findings)
+    assert all("Correct the" in text for text in findings)
 
 
 @pytest.mark.rules("G11")
@@ -115,9 +115,9 @@ async def test_reference_to_unmapped_kind_suggests_adding_entry(tmp_path: Path) 
     messages = await _plan_expecting_errors(write_config(tmp_path, rows, [racks]), tmp_path)
     findings = [text for text in messages if "UnresolvedReferenceError" in text]
     assert len(findings) == 2
-    assert "no entry of this configuration is for LocationSite" in findings[0]
+    assert "no entry for LocationSite" in findings[0]
     assert "Add an entry for LocationSite" in findings[0]
-    assert "does not exist in the source or at the destination" in findings[1]
+    assert "in the source or in Infrahub" in findings[1]
 
 
 @pytest.mark.rules("A48")
@@ -225,7 +225,7 @@ async def test_static_peer_at_destination_is_not_deleted(tmp_path: Path) -> None
     with pytest.raises(PlanRefusedError) as caught:
         await plan(write_config(tmp_path / "n", rows, [prefixes]), FakeDestination(namespaces=[]), tmp_path / "n")
     findings = [str(finding) for finding in list_occurrences(caught.value.findings)]
-    assert "at the destination" in findings[0]
+    assert "in Infrahub" in findings[0]
 
 
 @pytest.mark.rules("G11")

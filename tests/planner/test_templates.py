@@ -271,7 +271,7 @@ async def test_document_cannot_refer_to_a_component_that_the_template_lacks(lab:
 async def test_what_must_see_the_copies_needs_second_pass(lab: DocumentLab, operation: Operation, creates: int) -> None:
     run = await lab.compile(HOST, operation)
     assert (run.needs_second_pass, run.counts["create"]) == (True, creates)
-    assert any("needs a second pass" in warning for warning in run.warnings)
+    assert any("second plan" in warning for warning in run.warnings)
 
 
 @pytest.mark.slow

@@ -220,10 +220,10 @@ async def test_every_field_that_the_schema_lacks_is_reported(pipeline: Pipeline)
 async def test_column_that_no_row_has_is_a_warning(pipeline: Pipeline) -> None:
     sites = entry("LabSite", "sites", ["name"], mapped("name"), mapped("description", "descripton"))
     sites["filters"] = [{"field": "nmae", "operation": "is_empty"}]
-    assert (await pipeline.plan({"sites": [{"name": "dc1"}]}, [sites])).warnings == (
-        "schema_mapping.0 (LabSite).description: no row of sites has descripton",
-        "schema_mapping.0 (LabSite).filters: no row of sites has nmae",
-    )
+    of_field, of_filter = (await pipeline.plan({"sites": [{"name": "dc1"}]}, [sites])).warnings
+    assert "LabSite.description" in of_field
+    assert "no row of sites has descripton" in of_field
+    assert "filters: no row of sites has nmae" in of_filter
 
 
 @pytest.mark.rules("G5", "C53")

@@ -82,7 +82,7 @@ def test_held_change_takes_its_dependents_along_and_records_its_causes() -> None
 def test_dependent_of_a_change_that_is_left_out_says_why() -> None:
     rest = skip_with_dependents(PLAN, {RED.target: "it failed"}, "problem")
     assert rest.targets == {GREY_NODE}
-    assert list_skipped(rest)["blue"] == "it needs the change to BuiltinTag 'red': it failed"
+    assert list_skipped(rest)["blue"] .endswith("BuiltinTag 'red', which is not applied: it failed")
 
 
 def test_recorded_delete_stays_with_its_line_when_its_release_is_held_or_left_out() -> None:

@@ -80,7 +80,7 @@ def test_update_is_compared_by_new_values() -> None:
 @pytest.mark.rules("P61", "C35")
 def test_create_collides_with_recorded_delete() -> None:
     (error,) = index(rack("create", "R1", "B"), operation("delete", "LocationRack", {"name": "R1"})).find_collisions()
-    assert "LocationRack 'R1' [only at the destination]" in error.found
+    assert "LocationRack 'R1' [only in Infrahub]" in error.found
     assert len(
         index(port({"name": "sw1"}), operation("delete", "DcimPort", port({"name": "sw1"}).identity)).find_collisions()
     )

@@ -119,7 +119,7 @@ def test_all_missing_key_values_are_reported() -> None:
     with pytest.raises(UnaccountedIdentityComponentError) as caught:
         check_key_values(planned, schema(IP))
     assert "address__value is blank" in caught.value.found
-    assert "ip_namespace__name__value has no peer" in caught.value.found
+    assert "ip_namespace__name__value has no value" in caught.value.found
 
 
 @pytest.mark.rules("P48")

@@ -83,4 +83,4 @@ def test_error_names_the_reserved_name() -> None:
     assert find_reserved_names(kind, "create") == ["a field named 'get'", "a kind with 'Update' in its name"]
     (problem, _) = check_operation_values(operations("OddFirmwareUpdate")["create"], schema)
     assert "a field named 'get'" in str(problem)
-    assert "Change that name in the destination's schema" in str(problem)
+    assert "Change that name" in str(problem)

@@ -151,12 +151,12 @@ class TestRelationships:
     def test_peer_kind_must_be_concrete_and_allowed(self) -> None:
         assert problems(device({}, ref("parent", "LocationSite", {"name": "x"}))) == []
         assert (
-            "a concrete peer kind; 'LocationHosting'"
+            "a concrete kind; 'LocationHosting'"
             in problems(device({}, ref("parent", "LocationHosting", {"name": "x"})))[0]
         )
-        assert "a concrete peer kind; 'Nope'" in problems(device({}, ref("parent", "Nope", {"name": "x"})))[0]
+        assert "a concrete kind; 'Nope'" in problems(device({}, ref("parent", "Nope", {"name": "x"})))[0]
         wrong = ref("tags", "LocationSite", {"name": "x"}, many=True)
-        assert "peers of kind BuiltinTag; 'LocationSite'" in problems(device({}, wrong))[0]
+        assert "objects of kind BuiltinTag; 'LocationSite'" in problems(device({}, wrong))[0]
 
     def test_any_peer_kind_is_accepted_if_generic_is_unknown(self) -> None:
         groups = Relationship(name="groups", peer="CoreGroup", cardinality="many")

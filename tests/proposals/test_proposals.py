@@ -184,7 +184,7 @@ async def test_proposal_is_replaced_if_the_source_no_longer_asks_for_a_change(
     await propose(site, "abd", a=NEW)
     result = await propose(site, names, **fields)
     assert list_states(site) == ["closed", "open"]
-    assert "would omit, alter or hold 1 proposed change" in result.plan.warnings[0]
+    assert "would omit, alter or ask about 1 proposed change" in result.plan.warnings[0]
     merge(site)
     assert site.read() == {name: fields.get(name, {}).get("description", "old") for name in names}
 

@@ -49,12 +49,13 @@ def test_review_shows_origin(cli: CommandLine) -> None:
         assert "1 of 3 rows of tags" in rows
         assert output.stderr.splitlines()[-1].startswith(f"next: apply-ledger apply {run} --expected-checksum ")
     document = json.loads(cli.run("show", run, "--output", "json").stdout)
+    (warning,) = document["origin"].pop("warnings")
+    assert "no row of tags has description" in warning
     assert document["origin"] == {
         "configuration": str(cli.folder / "config.yml"),
         "location": str(cli.folder / "data"),
         "source_settings": {"directory": "./data"},
         "source_rows": {"tags": {"read": 3, "left_out": 1}},
-        "warnings": ["schema_mapping.0 (BuiltinTag).description: no row of tags has description"],
     }
 
 
@@ -64,7 +65,7 @@ def test_review_repeats_planning_warnings(cli: CommandLine) -> None:
     planning = cli.run(*PLAN)
     warnings = [
         "unknown key descripton: ignored",
-        "schema_mapping.0 (BuiltinTag).description: no row of tags has description",
+        "no row of tags has description",
     ]
     assert [planning.stderr.count(warning) for warning in warnings] == [1, 1]
     assert "Warnings from planning" not in planning.stdout

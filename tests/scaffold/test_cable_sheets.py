@@ -190,8 +190,14 @@ def test_edits_of_a_sheet_keep_the_cables_that_they_should(library: CommandLine)
         sync(harmless)
         assert read_cables() == first
 
-    sync("7,sw1,0,sw2,1\n7,sw1,2,sw2,3\n")  # The second cable gets a label that is already in use.
-    assert read_cables() == first
+    for mistake, explanation in [
+        ("7,sw1,2,sw2,3\n", "give each cable its own label"),
+        ("-,sw1,2,sw2,3\n", "leave the cell empty"),
+        (",sw1,2,sw2,3\nC9,sw1,3,sw2,33\n", "port 'sw2 / 33'"),
+        (",sw1,2,sw2,3\nC9,sw1,3,sw2,3\n", "correct the port"),
+    ]:
+        assert explanation in json.dumps(sync("7,sw1,0,sw2,1\n" + mistake)["plan"]["findings"])
+        assert read_cables() == first
 
     sync("7,sw1,0,sw2,3\n,sw1,2,sw2,1\n")  # The two cables exchange their ports on sw2.
     patched = read_cables()

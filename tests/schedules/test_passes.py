@@ -367,11 +367,11 @@ async def test_only_an_operator_sees_the_text_of_a_problem(site: Installation, p
 
 @pytest.mark.slow
 async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, private_dsns: dict[str, str]) -> None:
-    warning = "schema_mapping.0 (BuiltinTag).description: no row of tags has description"
+    warning = "no row of tags has description"
     site.cli.source({"name": "a", "descripton": "misspelt"})
     for _ in range(2):  # The second pass commits nothing.
         status = await site.sync()
-        assert (status.state, status.warnings) == ("in_sync", (warning,))
+        assert (status.state, [warning in text for text in status.warnings]) == ("in_sync", [True])
     async with served(private_dsns) as server:
         for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last pass had warnings.")):
             async with visitor(server, role) as user:

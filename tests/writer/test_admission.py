@@ -82,7 +82,7 @@ async def test_changed_creation_time_fails_the_digest_of_the_commit(harness: Har
     path.write_bytes(path.read_bytes().replace(b"2026-11-29", b"2026-11-30"))
     outcome = await refuse(harness)
     assert (outcome.exit_code, len(outcome.findings)) == (ExitCode.REFUSED, 1)
-    assert "changed after the commit" in describe(outcome)
+    assert "changed after the plan was submitted" in describe(outcome)
 
 
 @pytest.mark.rules("G1")
@@ -102,7 +102,7 @@ async def test_all_problems_are_reported_together(harness: Harness) -> None:
     path = get_plan_file(harness, "operations.jsonl")
     path.write_bytes(path.read_bytes().replace(b'"old"', b'"new"'))
     text = describe(await refuse(harness))
-    problems = ["changed after the commit", "checksum", "another", "elsewhere", "colour", "description"]
+    problems = ["changed after the plan was submitted", "checksum", "another", "elsewhere", "colour", "description"]
     assert [problem for problem in problems if problem not in text] == []
 
 

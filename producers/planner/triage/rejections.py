@@ -102,13 +102,13 @@ def _explain_rejections(content: PlanContent, approvals: Mapping[TargetId, Appro
     for target, approval in approvals.items():
         reasons[target] = f"{changes[target].action or 'release'} {approval.describe_rejection()}"
     for dependent, target in find_dependents(content.changes, approvals).items():
-        rejection = approvals[target].rejection
+        rejection, run_id = approvals[target].rejection, approvals[target].run_id
         person = rejection.principal.name if rejection else "somebody"
         name = name_change(changes[target])
         if changes[dependent].action == changes[target].action == "delete":
-            reasons[dependent] = f"it stays, because {person} kept {name}"
+            reasons[dependent] = f"it stays, because {person} kept {name} in run {run_id}"
         else:
-            reasons[dependent] = f"it depends on a change to {name}, which {person} rejected"
+            reasons[dependent] = f"it depends on a change to {name}, which {person} rejected in run {run_id}"
     return reasons
 
 
