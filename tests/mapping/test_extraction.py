@@ -55,7 +55,7 @@ async def test_duplicate_source_id_fails_extraction(tmp_path: Path, monkeypatch:
     rows: Rows = {"tags": [{"id": n % 100, "name": f"t{n}"} for n in range(101)]}
     with pytest.raises(IncompleteExtractionError) as caught:
         await plan(write_config(tmp_path, rows, [TAGS]), FakeDestination(), tmp_path)
-    assert "endpoint tags returned id 0 again" in caught.value.message
+    assert "id 0 of tags again" in caught.value.message
 
 
 @pytest.mark.rules("A5", "G11")

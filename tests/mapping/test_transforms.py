@@ -104,7 +104,7 @@ def test_null_that_is_joined_into_text_fails_its_row(expression: str) -> None:
 )
 def test_expression_that_fails_on_a_null_names_the_column(expression: str, column: str) -> None:
     with pytest.raises(InvalidRowError, match=rf"this row has no {column}\)"):
-        _transform({"role": None, "rack": {"height": None}}, ("result", expression))
+        _transform({"role": None, "rack": {"height": None}}, ("result", "{{ " + expression + " }}"))
 
 
 @pytest.mark.parametrize(

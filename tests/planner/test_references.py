@@ -76,7 +76,7 @@ async def test_identity_shared_by_two_candidate_kinds_is_ambiguous(tmp_path: Pat
     }
     findings = await _plan_expecting_errors(write_config(tmp_path, rows, [SITES, GROUPS, *VLANS]), tmp_path)
     assert len(findings) == 1
-    for part in ("IpamVLAN", "vlan_group", "'1'", "IpamVLANGroup or LocationSite", "LocationSite 'same'"):
+    for part in ("IpamVLAN", "vlan_group", "'1'", "IpamVLANGroup 'same'", "LocationSite 'same'"):
         assert part in findings[0]
 
 

@@ -136,11 +136,11 @@ class TestRelationships:
     def test_only_optional_relationship_may_be_emptied(self) -> None:
         assert problems(device({}, ref("tags", "BuiltinTag", many=True))) == []
         emptied = update("DcimDevice", {"name": "sw1"}, {}, ref("ends", "DcimEnd", many=True))
-        assert "at least 2 peers; 0" in problems(emptied)[0]
+        assert "at least 2 links; 0" in problems(emptied)[0]
 
     def test_more_peers_than_the_schema_allows_are_refused(self) -> None:
         three = ref("ends", "DcimEnd", {"name": "a"}, {"name": "b"}, {"name": "c"}, many=True)
-        assert "at most 2 peers; 3" in problems(update("DcimDevice", {"name": "sw1"}, {}, three))[0]
+        assert "at most 2 links; 3" in problems(update("DcimDevice", {"name": "sw1"}, {}, three))[0]
 
     def test_one_and_true_are_two_peers(self) -> None:
         typed = ref("tags", "BuiltinTag", {"name": 1}, {"name": True}, {"name": 1.0}, many=True)

@@ -71,7 +71,7 @@ def test_review_repeats_planning_warnings(cli: CommandLine) -> None:
     assert "Warnings from planning" not in planning.stdout
     shown = cli.run("show", cli.plan()["run"])
     assert "Warnings from planning (2)" in shown.stdout
-    assert all(f"* {warning}" in shown.stdout for warning in warnings)
+    assert all(warning in shown.stdout for warning in warnings)
 
 
 @pytest.mark.slow

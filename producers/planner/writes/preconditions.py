@@ -148,7 +148,7 @@ class _Reporter:
         if item := self._objects.get(object_id):
             return _describe_with_current_name(item) if NODE_ID in item.row.ref.identity else item.row.peer_label
         node = self._nodes.get(object_id)
-        return object_id if node is None else node.short_label
+        return object_id if node is None else node.label
 
 
 def _describe_with_current_name(item: DesiredObject) -> str:
