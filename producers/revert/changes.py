@@ -255,7 +255,7 @@ class _WriteCollector:
             old_ids = await self._find_peer_ids(old_peers)
         new_ids = await self._find_peer_ids(new_peers)
         if len(old_ids) < len(old_peers) or len(new_ids) < len(new_peers):
-            self._changes.notes.append(Note(node, f"a peer in {field.name} has been renamed or deleted"))
+            self._changes.notes.append(Note(node, f"a linked object in {field.name} has been renamed or deleted"))
 
         for peer in await self._build_pointers(set(new_ids) - set(old_ids), new_peers):
             self._changes.added_as_written.add(Link(node, field.name, peer))

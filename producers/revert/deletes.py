@@ -73,7 +73,7 @@ def inspect_created_objects(
             continue
         all_edits += edits
         if others := claims.list_other_users(item.id):
-            kept_reasons[item.id] = f"is claimed by {' and '.join(others)}"
+            kept_reasons[item.id] = f"is still used by {' and '.join(others)}"
         elif edits:
             kept_reasons[item.id] = f"has changed since the run ({', '.join(edit.detail.field for edit in edits)})"
     return CreatedObjects(nodes, graph, all_edits, kept_reasons)

@@ -174,7 +174,7 @@ class _LinkMerge:
         lost = [link for link in relationship.dropped if link.peer.id not in nodes and link.peer not in recreated]
         if lost:
             self._freeze(relationship.links if _needs_previous_peer(self._context, relationship) else lost)
-            text = f"a previous peer in {relationship.field} has been deleted since the run"
+            text = f"an object that was linked in {relationship.field} has been deleted since the run"
             self._inverse.notes.append(Note(relationship.holder, text))
 
     def freeze_edited_or_claimed_single(self, relationship: ChangedRelationship) -> None:

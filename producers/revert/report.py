@@ -4,7 +4,7 @@ A plan includes a *coverage report*, which has one line per object. This module 
 lines:
 
 - A field was edited later: "description has changed since the run".
-- Another source or object prevents a delete: "it cannot be deleted: it is claimed by netbox".
+- Another source or object prevents a delete: "it cannot be deleted: it is still used by netbox".
 - Data cannot be restored: "not restorable: the password key was not stored". This reason is also shown as a warning.
 
 If an object cannot be deleted, no further reasons are listed, because the whole object stays unchanged.

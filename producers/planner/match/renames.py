@@ -135,7 +135,7 @@ def _block_rename(rename: Rename, holder: NodeRecord, sources: Sequence[str], pr
     # Deleting the holder in Infrahub would not help, because those sources would create it again.
     names = " and ".join(sources)
     error = PlanningError(
-        f"{rename.node.short_label} cannot be renamed, because {holder.label} has the new key and is used by {names}.",
+        f"{rename.node.label} cannot be renamed, because {holder.label} has the new key and is used by {names}.",
         next_action=f"rename or remove that object in {names}, and sync that change first",
     )
     problems.block(rename.row.record, error, f"key used by {names}")
