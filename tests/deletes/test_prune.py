@@ -210,7 +210,9 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
 async def test_claim_of_another_source_blocks_the_cascade(lab: Lab) -> None:
     await load(lab, HOST)
     await load(lab, {"Card": {"c": {}}}, "b")
-    assert get_blocked(await prune(lab, empty(HOST))) == {"h": "that would also delete LabCard 'c', which is still used by b"}
+    assert get_blocked(await prune(lab, empty(HOST))) == {
+        "h": "that would also delete LabCard 'c', which is still used by b"
+    }
 
 
 @pytest.mark.slow

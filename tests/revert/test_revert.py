@@ -194,7 +194,7 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
     run = await lab.run(destroy("Host"))
     lab.delete("north")
     revert = await lab.revert(run)
-    lost = "the password key was not stored; a previous peer in place has been deleted since the run"
+    lost = "the password key was not stored; an object that was linked in place has been deleted since the run"
     assert list_reasons(revert) == [f"not restorable: {lost}"]
     assert lost in revert.warnings[0]
     assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {
