@@ -69,4 +69,4 @@ async def test_edit_that_a_person_has_taken_back_is_not_counted_as_overwritten(l
 
     *_, notice, _ = await work(lab)
 
-    assert notice["event"].endswith("applied 2 operations, and overwrote 1 manual edit.")
+    assert notice["event"].endswith("applied 2 changes, and overwrote 1 manual edit.")
