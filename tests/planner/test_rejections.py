@@ -157,6 +157,15 @@ async def test_dependents_of_a_rejected_create_are_skipped(lab: DocumentLab) -> 
 
 
 @pytest.mark.slow
+async def test_site_of_a_rejected_mass_delete_stays_and_names_a_kept_host(lab: DocumentLab) -> None:
+    rest: Inventory = {"Site": {"s": {}}, "Host": {"i": {"site": None}}}
+    await lab.sync("git", {"Site": {"s": {}}, "Host": {"g": {"site": "s"}, "h": {"site": "s"}} | rest["Host"]})
+    rejected = await reject(lab, await lab.plan("git", rest, prune=True))
+    skips = get_skips(await lab.plan("git", rest | {"Site": {}}, rejected=rejected, **PRUNE))
+    assert "kept LabHost" in skips["s"]
+
+
+@pytest.mark.slow
 async def test_rejected_prune_keeps_claims(lab: DocumentLab) -> None:
     await lab.sync("git", extend(**HOST))
     rejected = await reject(lab, await lab.plan("git", extend(), **PRUNE))
