@@ -450,7 +450,7 @@ def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
     ``Run.title`` cannot be used, because it needs counts that the writer's history does not have.
     """
     if run.state is RunState.APPLIED and not run.is_empty:
-        applied = f"applied {format_count(run.applied, 'operation')}"
+        applied = f"applied {format_count(run.applied, 'change')}"
         if overwritten_edits:
             return f"{applied}, and overwrote {format_count(overwritten_edits, 'manual edit')}"
         return applied

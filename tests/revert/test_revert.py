@@ -85,7 +85,7 @@ async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> No
     await lab.load("b", shared)
     revert = await lab.revert(run)
     assert operations(revert) == []
-    assert "it cannot be deleted: it is claimed by b" in list_reasons(revert)
+    assert "it cannot be deleted: it is still used by b" in list_reasons(revert)
 
 
 @pytest.mark.slow
@@ -165,7 +165,7 @@ async def test_created_object_stays_if_another_source_only_lists_it(lab: RevertL
     lab.edit("h", tags=[])
     revert = await lab.revert(run)
     assert operations(revert) == []
-    assert "it cannot be deleted: it is claimed by" in list_reasons(revert)[0]
+    assert "it cannot be deleted: it is still used by" in list_reasons(revert)[0]
 
 
 @pytest.mark.slow
@@ -194,7 +194,7 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
     run = await lab.run(destroy("Host"))
     lab.delete("north")
     revert = await lab.revert(run)
-    lost = "the password key was not stored; a previous peer in place has been deleted since the run"
+    lost = "the password key was not stored; an object that was linked in place has been deleted since the run"
     assert list_reasons(revert) == [f"not restorable: {lost}"]
     assert lost in revert.warnings[0]
     assert (await lab.get_state("h")).model_dump(exclude_defaults=True) == {
