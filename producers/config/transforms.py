@@ -348,29 +348,43 @@ def apply_transforms(
         except NullInTextError as exc:
             is_nameless = any(changed.get(column) is None for column in transform.qualified_columns)
             if not is_nameless:
-                raise _build_null_error(transform, changed, example="site ~ '/' ~ rack if rack else site") from exc
+                raise _build_null_error(transform, changed) from exc
             result = None  # A device without a name has no name to qualify, but can still be synced.
         except Exception as exc:  # A user's expression can raise anything.
-            # Python and Jinja name the offending type only in their text. Just the wording of the error depends on it.
-            if "'NoneType'" in str(exc) or "'None' has no" in str(exc):
-                raise _build_null_error(transform, changed, example="role and 'core' in role") from exc
-            raise InvalidRowError(
-                f"The transform of {transform.field!r} failed: {exc}.",
-                next_action="correct the expression, or filter out the rows that it cannot handle",
-            ) from exc
+            raise _build_failure(transform, changed, exc) from exc
         changed[transform.field] = result
     return changed
 
 
-def _build_null_error(transform: CompiledTransform, row: Mapping[str, Any], *, example: str) -> InvalidRowError:
-    """Return the error for an expression that cannot handle a null. It names the null inputs, since one is at fault."""
-    paths = sorted(transform.columns | transform.dotted_paths)
-    nulls = [escape_text(path) for path in paths if find_value(row, split_path(path)) is None]
-    detail = f" (this row has no {' and no '.join(nulls)})" if nulls else ""
+def _build_null_error(transform: CompiledTransform, row: Mapping[str, Any]) -> InvalidRowError:
+    nulls = _describe_null_inputs(transform, row)
+    detail = f" (this row has {nulls})" if nulls else ""
     return InvalidRowError(
         f"The transform of {transform.field!r} cannot handle a missing value{detail}.",
-        next_action=f"fill in the value in the source, or add a condition to the expression, as in `{example}`",
+        next_action="fill in the value in the source, or add a condition to the expression, "
+        "as in `site ~ '/' ~ rack if rack else site`",
     )
+
+
+def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: Exception) -> InvalidRowError:
+    """Return the error for an expression that has raised an exception. A null input is the usual cause."""
+    nulls = _describe_null_inputs(transform, row)
+    if not nulls:
+        return InvalidRowError(
+            f"The transform of {transform.field!r} failed: {error}.",
+            next_action="correct the expression, or filter out the rows that it cannot handle",
+        )
+    return InvalidRowError(
+        f"The transform of {transform.field!r} failed for a row that has {nulls} ({error}).",
+        next_action="fill in the value in the source, or add a condition to the expression, "
+        "as in `role and 'core' in role`",
+    )
+
+
+def _describe_null_inputs(transform: CompiledTransform, row: Mapping[str, Any]) -> str:
+    """Return a text such as "no rack and no role", or an empty text if no input is null."""
+    paths = sorted(transform.columns | transform.dotted_paths)
+    return " and ".join(f"no {escape_text(path)}" for path in paths if find_value(row, split_path(path)) is None)
 
 
 def omit_unknown_results(

@@ -358,6 +358,13 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
             detail=f", which is not the key of any {kinds}, but matches the id of a row",
             advice="if this field holds ids, set reference_by: id on it in the mapping. Otherwise correct the name",
         )
+    has_blank_part = "" in reference.text.split("__")
+    if has_blank_part and Composition(context.schema).has_cable_ends(link.record.kind, field.name):
+        return _Diagnosis(
+            cause="has an unknown name",
+            detail=", which is incomplete",
+            advice="fill in the device and the port of that end, or remove the row if the cable is gone",
+        )
     if isinstance(reference, UniqueId):
         return _Diagnosis(
             cause="has an unknown name",
