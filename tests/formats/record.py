@@ -302,7 +302,7 @@ def retire_device_with_kept_port(cli: CommandLine) -> None:
     """Keep a port, and then approve the delete of its device. That request's hold has ``kept_by``."""
 
     def sync(code: int, *, devices: str, ports: str) -> None:
-        tables = {
+        tables: dict[str, list[dict[str, object]]] = {
             "devices": [{"id": name, "name": f"access-{name}"} for name in devices],
             "dcim.interfaces": [{"id": name, "name": "uplink", "device": {"id": name}} for name in ports],
         }

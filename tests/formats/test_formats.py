@@ -33,7 +33,7 @@ each_release = pytest.mark.parametrize("release", list_versions(), indirect=True
 
 @pytest.fixture(scope="session")
 def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder in which each archive is unpacked under the name of its version. Tests must not change it."""
+    """Unpack each archive into a folder that is named after its version. Tests must not change these folders."""
     folder = tmp_path_factory.mktemp("releases")
     for version in list_versions():
         unpack(get_archive(version), folder / version)
@@ -42,7 +42,7 @@ def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def release(releases: Path, request: pytest.FixtureRequest) -> Path:
-    """The files of the version that is given as the parameter."""
+    """Return the folder of the version that is given as the parameter."""
     return releases / str(request.param)
 
 
