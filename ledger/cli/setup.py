@@ -166,7 +166,7 @@ def init(
     if update:
         if path or source or url or (name and config_file):
             raise UsageError(
-                "With --update, the source and the destination are read from the sync's configuration file.",
+                "With --update, the source and the address of Infrahub are read from the sync's configuration file.",
                 next_action="omit the path, --source and --url, and give either --name or --config-file",
             )
         _update(context, options)
@@ -371,6 +371,8 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
             print_line(f"  {sentence}")
     if not scaffold.files or not all(entry.is_update_only for entry in scaffold.files):
         print_line(report.summary, "bold")
+    if report.created:
+        print_line(f"  {report.describe_first_sync()}")
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
     _print_offer(report.offered, _build_update_command(result.config_file, result.binding, options), indent="  ")
@@ -411,12 +413,13 @@ def _build_update_command(config_file: Path, binding: DestinationBinding, option
 
 def _print_columns(scaffold: Scaffold) -> None:
     for entry in scaffold.files:
-        name = "Each file of the folder" if entry.row_set == "." else entry.row_set
+        name = "the files of the folder" if entry.row_set == "." else entry.row_set
         kind = f"{entry.kind.kind}, a new kind" if entry.kind.kind in scaffold.new_kinds else entry.kind.kind
         if entry.is_update_only:
-            print_line(f"{name} only updates {kind}. To also create objects, start over with --create.", "bold")
+            print_line(f"From {name}, the sync only updates {kind}.", "bold")
+            print_line("  To also create objects, remove the files that init created and run init again with --create.")
         else:
-            print_line(f"{name} creates and updates {kind}.", "bold")
+            print_line(f"From {name}, the sync creates and updates {kind}.", "bold")
 
         uses = {column.name: _describe_use(entry, column) for column in entry.table.columns if not column.derived}
         for column_name in scaffold.secret_columns[entry.row_set]:
@@ -446,7 +449,7 @@ def _describe_use(entry: DraftEntry, column: Column) -> str:
     if uses:
         return f"→ {', '.join(uses)}"
     if column.name not in entry.unmapped:
-        return "has its own entry"
+        return "has its own entry in the mapping"
     return f"not mapped: {entry.doubts[column.name]}" if column.name in entry.doubts else "not mapped"
 
 
@@ -535,6 +538,8 @@ def _print_next_steps(result: InitResult, options: InitOptions) -> None:
         print_line(f"Created {result.config_file} and {result.extension_file}. Review both.", "bold")
         if not result.is_checked and not result.is_sandbox:
             print_warning(_NOT_CHECKED)
+    if result.scaffold.report.has_invalid_rows:
+        print_line("Correct the rows that have a problem, or let the sync skip them with --continue-on-error.")
     _print_load_and_sync(result, result.config_file, options, has_invalid_rows=result.scaffold.report.has_invalid_rows)
 
 

@@ -145,11 +145,15 @@ class Operation(OperationAttempts, Maskable):
 
 
 class OperationCount(NamedTuple):
-    """The operations of one source in the period that begins at ``start``."""
+    """The operations of one source in the period that begins at ``start``.
+
+    Applied operations are counted as ``changed_objects``, so that the number agrees with the titles of the runs. One
+    object can need several operations, and one operation can delete several objects.
+    """
 
     start: datetime
     source: str
-    applied: int
+    changed_objects: int
     failed: int
     unknown: int
 

@@ -66,5 +66,5 @@ def add_mask(entry: DraftEntry, written: Sequence[EntryTable]) -> None:
             entry.warnings.append(
                 f"In {entry.row_set}, {field.column.name} has no prefix length in {format_count(len(bare), 'row')}, so "
                 "those addresses become hosts (/32 or /128). To prevent that, add a column Mask or Prefix Length, "
-                "delete the files that init has written, and run init again."
+                "remove the files that init created, and run init again."
             )

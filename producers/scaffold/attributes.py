@@ -99,7 +99,7 @@ class AttributeMapper:
 
     def _fill(self, entry: DraftEntry, attribute: Attribute) -> None:
         if attribute.is_secret:
-            raise UnmappableError(f"{entry.kind.kind} needs a password for {attribute.name}, which a plan cannot hold")
+            raise UnmappableError(f"{entry.kind.kind} needs a password for {attribute.name}, which a plan cannot store")
         is_key = attribute.unique or attribute.name in entry.key_fields
         if is_key or stem(attribute.name) in find_synonyms("slug"):
             _copy_name(entry, attribute)

@@ -144,7 +144,7 @@ class PairValidator:
 
         lost = offered - _count_complete_rows(entry)
         if lost > offered * _MAX_LOST_SHARE:
-            return f"{entry.kind.kind} cannot take {lost:,} of the {format_count(offered, 'row')}"
+            return f"{lost:,} of the {format_count(offered, 'row')} would not fit {entry.kind.kind}"
         for name in _list_placeholder_fields(entry, derived):
             # A real peer is a nested row.
             placeholders = sum(isinstance(peer, str) for peer in entry.evaluate(name))
@@ -297,4 +297,4 @@ def _choose_identifiers(entry: DraftEntry) -> tuple[str, ...]:
             names.remove(NAMESPACE_FIELD)  # The objects go to the default namespace.
         if all(name in entry.fields for name in names):
             return tuple(names)
-    raise UnmappableError(f"the source does not give the key of {entry.kind.kind}")
+    raise UnmappableError(f"no column holds the key of {entry.kind.kind}")

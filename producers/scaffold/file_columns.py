@@ -504,7 +504,7 @@ def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> 
         if not places:
             raise UsageError(
                 f"No file has the column {with_close_match(name, columns)}.",
-                next_action="give --add a column that is listed in the generated comments; secrets are never listed",
+                next_action="correct the name. Comments in the mapping list the columns to add, but never secrets",
             )
         if not any(entry.reads(column) for entry, column in places):
             reason = places[0][0].doubts.get(

@@ -318,7 +318,7 @@ class LinkMapper:
         if matches.ids >= matches.keys > 0:
             field.comments.append(
                 f"Guess: the column {column.name} holds the keys of the linked objects. "
-                "If it holds row ids, set reference_by: id."
+                "If it holds their ids, set reference_by: id."
             )
 
     def _map_id_column(self, entry: DraftEntry, relationship: Relationship) -> None:
@@ -389,8 +389,8 @@ class LinkMapper:
     def _explain_missing_peer(self, entry: DraftEntry, relationship: Relationship) -> str:
         if self._by_name and list_group_kinds(self._schema, entry.kind, relationship):
             return f"each {entry.kind.kind} needs a group (add a column 'VLAN Group' that names it)"
-        reason = "no column fits" if self._has_mapped_peers(relationship) else f"no {relationship.peer} arrives"
-        return f"{entry.kind.kind} needs a peer for {relationship.name}, and {reason}"
+        reason = "no column fits" if self._has_mapped_peers(relationship) else f"no {relationship.peer} is synced"
+        return f"each {entry.kind.kind} needs a linked object in {relationship.name}, but {reason}"
 
     def _add_catalog_placeholders(
         self, entry: DraftEntry, relationship: Relationship, links: Sequence[_Link]
@@ -523,7 +523,7 @@ def _select_peers(relationship: Relationship, link: _Link, parent: str | None) -
         value = Expression(f"{value} if ({value} or []) | length == 1 else none")
     if link.exceptions:
         comments.append(
-            "The field stays empty for the listed rows. Their target has the wrong kind, or accepts no second link."
+            "The field stays empty for the listed rows. The linked object has the wrong kind, or allows only one link."
         )
         value = Expression(f"none if id in {link.exceptions!r} else {value}")
     return value, comments
@@ -534,7 +534,8 @@ def _link_by_id(entry: DraftEntry, relationship: Relationship, column: Column, m
     field = Field(relationship.name, value, column, reference=relationship.peer, reference_by="id")
     if matches.keys:
         field.comments.append(
-            f"Guess: the column {column.name} holds row ids. If it holds keys, such as names, set reference_by: key."
+            f"Guess: the column {column.name} holds the ids of the linked rows. "
+            "If it holds keys, such as names, set reference_by: key."
         )
     entry.fields[relationship.name] = field
 

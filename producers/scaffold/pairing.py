@@ -93,12 +93,12 @@ class Overrides:
             if table_name not in table_names:
                 raise UsageError(
                     f"The source has no table {with_close_match(table_name, table_names)}.",
-                    next_action="give --pair an endpoint, or a table that init lists when it runs without --pair",
+                    next_action="correct the name in --pair. To see the tables, run init without --pair",
                 )
             if kind_name not in kind_names:
                 raise UsageError(
                     f"The schema has no kind {with_close_match(kind_name, kind_names)}.",
-                    next_action=f"give --pair a kind that is not a generic, or {NEW_KIND} or {NO_KIND}",
+                    next_action=f"correct the kind in --pair, or use {NEW_KIND} or {NO_KIND}. The kind cannot be a generic",
                 )
             if kind_name == NEW_KIND and not can_extend:
                 raise UsageError(

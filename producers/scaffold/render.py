@@ -27,9 +27,11 @@ _HEADING_LOOKUP = re.compile(r"_row\['[^']*'\]")
 _KEPT_SPACE = "\ue000"
 """Stands for a space while an expression is folded, so that no line ends within a heading such as 'Port B'."""
 
-_UNMAPPED_HEADING = "      # Not mapped. To take one: apply-ledger init --update --config-file FILE --add COLUMN"
+_UNMAPPED_HEADING = "      # Not mapped. To add one: apply-ledger init --update --config-file FILE --add COLUMN"
+_FORMER_UNMAPPED_HEADING = _UNMAPPED_HEADING.replace("To add one", "To take one")  # Written up to 1.0.0rc1.
 _MARKERS_HEADING = (
-    f"    # Cells are trimmed. A cell with one of these values leaves its field unchanged.\n    {MARKERS_SETTING}:"
+    '    # These values mean "unknown". A cell with one of them leaves its field unchanged. Cells are trimmed first.\n'
+    f"    {MARKERS_SETTING}:"
 )
 
 
@@ -97,7 +99,7 @@ def _render_fields(entry: DraftEntry) -> Iterator[str]:
         yield _UNMAPPED_HEADING
     for column in entry.unmapped:
         doubt = entry.doubts.get(column)
-        yield _render_unmapped(f"{column}  (doubtful: {doubt})" if doubt else column)
+        yield _render_unmapped(f"{column}  (because {doubt})" if doubt else column)
 
 
 def _render_unmapped(comment: str) -> str:
@@ -111,7 +113,9 @@ def remove_comments(configuration: str, columns: Iterable[str]) -> str:
     for column in columns:
         # A note may follow the name, or a description such as ": (empty)" from a release up to 0.9.0.
         configuration = re.sub(rf"(?m)^{re.escape(_render_unmapped(column))}(  .*|: \(.*)?\n", "", configuration)
-    return re.sub(f"{re.escape(_UNMAPPED_HEADING)}\n(?! +#   )", "", configuration)
+    for heading in (_UNMAPPED_HEADING, _FORMER_UNMAPPED_HEADING):
+        configuration = re.sub(f"{re.escape(heading)}\n(?! +#   )", "", configuration)
+    return configuration
 
 
 def _name_inputs(field: Field) -> list[tuple[str, str | None]]:

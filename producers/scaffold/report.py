@@ -79,6 +79,8 @@ class MappingReport:
         objects: How many objects the source describes, and how many of them Infrahub has or would get. Rows that merge
             count once. The rows that ``update_only`` entries find no object for do not count.
         completeness: The same for their values and links.
+        created: The number of objects that a sync would create now. Unlike ``objects``, it includes those without a
+            row of their own, such as a site that only a column of the devices names.
         left_out: The number of the other objects, by reason and endpoint. A reason is a clause.
         withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
         offered: The rows of each endpoint that awaits the user's request. They do not count either.
@@ -97,6 +99,7 @@ class MappingReport:
 
     objects: Share
     completeness: Completeness
+    created: int
     left_out: Mapping[str, Mapping[str, int]]
     withheld: Mapping[str, int]
     offered: Mapping[str, int]
@@ -120,6 +123,13 @@ class MappingReport:
         if self.completeness.links.total:
             parts.append(_format_share(self.completeness.links, "link"))
         return f"{start}, with {' and '.join(parts)}."
+
+    def describe_first_sync(self) -> str:
+        """Return the sentence that announces the number which ``sync`` will print, and says why it may be higher."""
+        start = f"The first sync will create {format_count(self.created, 'object')}"
+        if self.created > self.objects.arriving:
+            return f"{start} in all, including linked objects that have no row of their own."
+        return f"{start}."
 
     def list_lost_values(self) -> dict[str, list[str]]:
         """Return a line for each endpoint whose objects arrive without some values, under a heading for each cause."""
@@ -270,6 +280,7 @@ def build_report(
     return MappingReport(
         objects=objects,
         completeness=counter.completeness,
+        created=sum(operation.action == "create" for operation in computed.operations),
         left_out=left_out,
         withheld={name: count for name, count in inventory.count_withheld().items() if name not in read_columns},
         offered=inventory.count_offered(),
@@ -316,7 +327,7 @@ def _describe_merges(groups: Iterable[Sequence[tuple[str, _SourceRow]]], counter
         names = escape_text(", ".join(sorted(columns[endpoints])))
         sentences.append(
             f"In {endpoints}, {sum(counts):,} rows merge into {format_count(len(counts), 'object')}, although they "
-            f"differ in {names} (not mapped). If they are different objects, give them different identifiers."
+            f"differ in {names} (not mapped). If they are different objects, give them different keys."
         )
     return sentences
 

@@ -102,13 +102,13 @@ order by position;
 -- name: count_operations
 -- Operations by source, in periods of length $2 from $1 until $3. It adds up runs, which are far fewer than operations.
 select date_bin($2, last_outcome_at, $1) as start, source,
-       sum(applied) as applied, sum(failed) as failed, sum(unknown) as unknown
+       sum(created + updated + deleted) as changed_objects, sum(failed) as failed, sum(unknown) as unknown
 from ledger.run
 -- The subquery keeps this on the index, which leaves out the runs without writes, such as delivered ones.
 where last_outcome_at >= $1 and last_outcome_at < (select coalesce($3::timestamptz, 'infinity'))
   and ($4::bigint is null or binding_id = $4)
 group by 1, 2
-having sum(applied + failed + unknown) > 0
+having sum(created + updated + deleted + failed + unknown) > 0
 order by 1, 2;
 
 -- name: run_totals

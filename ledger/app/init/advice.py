@@ -119,11 +119,12 @@ async def advise(
         working = await _find_choices(described, known, entries, header, inputs, working or choices) or working
 
     if working is not None:
-        advice = "check the kind and the columns in this command, and run it"
+        advice = "check the kind and the columns in the command below, and run it"
         return AdvisedError(error.message, advice, comparison, working)
     if error.problem_code == UnresolvedReferenceError.code:
         advice = (
-            "sync the referenced objects first, or run init on a folder that also contains a file listing those objects"
+            "correct the names if they are misspelt. Otherwise sync the linked objects first, or run init on a folder "
+            "that also has a file of those objects"
         )
         return AdvisedError(error.message, advice, comparison)
     unpaired = [table for table in tables if not _get_pair(choices, table)]
@@ -269,7 +270,7 @@ async def require_unambiguous_columns(
     for entry in scaffold.files:
         for field, column, alternative in _list_alternatives(entry):
             lines.append(f"In {entry.row_set}, {field} could come from {column.name} or from {alternative.name}.")
-    advice = "choose one with --add COLUMN=FIELD, for example"
+    advice = "choose one with --add COLUMN=FIELD, as in the command below"
     raise AdvisedError("Two columns could fill one field.", advice, lines, preferred)
 
 

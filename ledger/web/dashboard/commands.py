@@ -92,7 +92,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
         return render_form(
             request,
             "commit.html",
-            title="Commit a plan",
+            title="Submit a plan",
             current="/runs",
             error=exc,
             entered=form.model_dump(),

@@ -188,7 +188,7 @@ def list_attention(syncs: Sequence[SyncStatus], now: datetime) -> list[Attention
 def _describe_concern(sync: SyncStatus, concern: Concern) -> str:
     match concern:
         case "failing":
-            return "its last pass or run failed"
+            return "the last sync failed"
         case "waiting":
             return ""  # The page links each request by its title.
         case "proposed":
@@ -225,7 +225,7 @@ def _describe_duration(sync: SyncStatus, concern: Concern, now: datetime) -> str
         case "problems":
             subject, since = "open", min(problem.since for problem in sync.problems)
         case "paused" | "no_worker":
-            subject, since = "no pass", sync.last_check
+            subject, since = "no sync", sync.last_check
         case "rejected":
             subject, since = "behind", sync.rejected_since
     if since is None:
@@ -250,12 +250,12 @@ _MONDAY = datetime(2001, 1, 1, tzinfo=UTC)
 """Buckets are counted from here, so that days start at midnight and weeks on a Monday."""
 
 Counts = Counter[str]
-"""The number of operations that are ``applied``, ``failed`` and ``unknown``."""
+"""The number of objects with an ``applied`` change, and of operations that are ``failed`` or ``unknown``."""
 
 
 @dataclass(frozen=True, slots=True)
 class Bar:
-    """The operations from ``start`` until ``end``, by source."""
+    """The changes from ``start`` until ``end``, by source."""
 
     start: datetime
     end: datetime
@@ -263,7 +263,7 @@ class Bar:
 
     @property
     def url(self) -> str:
-        """The page that lists the runs of these operations."""
+        """The page that lists the runs of these changes."""
         return href("/runs", active_since=self.start, active_until=self.end)
 
 
@@ -296,7 +296,7 @@ class Activity:
 
 
 async def load_activity(ledger: Ledger, period: Period | None, now: datetime) -> Activity | None:
-    """Count the operations of a period, which by default is chosen to suit the data. Return None if there are none."""
+    """Count the changes of a period, which by default is chosen to suit the data. Return None if there are none."""
     span = await ledger.runs.get_activity_span()
     if span is None:
         return None
@@ -311,7 +311,7 @@ async def load_activity(ledger: Ledger, period: Period | None, now: datetime) ->
     starts = [start + bucket * index for index in range((last - start) // bucket + 1)]
     bars = {time: Bar(time, time + bucket, {}) for time in starts}
     for row in await ledger.runs.count_operations(start, bucket, until=starts[-1] + bucket):
-        counts = Counter(applied=row.applied, failed=row.failed, unknown=row.unknown)
+        counts = Counter(applied=row.changed_objects, failed=row.failed, unknown=row.unknown)
         bars[row.start].sources[row.source] = counts
     return Activity(period, bucket, list(bars.values()), await load_source_colours(ledger))
 

@@ -222,54 +222,55 @@ class State(NamedTuple):
 
 STATES: Mapping[str, State] = {
     # Runs
-    "open": State("busy", "open", "Waiting for a writer"),
-    "running": State("busy", "running", "A writer is applying the run"),
-    "stalled": State("warn", "stalled", "The run has started, but no writer is active"),
+    "open": State("busy", "open", "Waiting for a worker"),
+    "running": State("busy", "running", "A worker is applying the run"),
+    "stalled": State("warn", "stalled", "The run has started, but no worker is applying it"),
     "applied": State("good", "applied", "Applied successfully"),
     "proposed": State("warn", "proposed", "Applied to a branch of its own, for a person to merge"),
     "merged": State("good", "merged", "A person has merged the run's Proposed Change"),
-    "withdrawn": State("quiet", label_status("withdrawn"), "A later pass of the sync closed the run's Proposed Change"),
+    "withdrawn": State("quiet", label_status("withdrawn"), "A later sync closed the run's Proposed Change"),
     "deferred": State(
         "warn", label_status("deferred"), "Approved, but waiting until an earlier Proposed Change is merged or closed"
     ),
-    "stopped": State("warn", "stopped", "Stopped between two operations; every outcome is known"),
-    "failed": State("bad", "failed", "Infrahub did not apply the write"),
-    "interrupted": State("bad", "interrupted", "Stopped at an operation that Infrahub did not confirm"),
+    "stopped": State("warn", "stopped", "Stopped between two changes. The result of every change is known."),
+    "failed": State("bad", "failed", "Infrahub did not apply the change"),
+    "interrupted": State("bad", "interrupted", "Stopped at a change that Infrahub may or may not have applied"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
-    "waiting": State("warn", "waiting for approval", "The plan is waiting for approval"),
+    "waiting": State("warn", "waiting for a decision", "Nothing is written until a person approves or rejects the plan"),
     "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
     "edit_kept": State("quiet", "edit kept", "A person chose to keep a manual edit in Infrahub"),
     "superseded": State(
         "quiet",
         "superseded",
-        "A later pass of the sync cancelled or replaced this run's changes, or the same changes were already waiting "
-        "for approval",
+        "A later sync cancelled or replaced this run's changes, or the same changes were already waiting",
     ),
     # Syncs
     "in_sync": State("good", "in sync", "Infrahub matches the source, except where the settings allow a difference"),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
-    "problems": State("warn", "problems", "The last pass of the sync found differences that it cannot apply"),
+    "problems": State("warn", "problems", "The last sync found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until its cause is fixed"),
     "failing": State("bad", "failing", "The sync failed when it last tried to make or apply a plan"),
     "pending": State(
-        "quiet", "needs a pass", "The sync must run again to update Infrahub, or to confirm that Infrahub is up to date"
+        "quiet", "needs a sync", "The sync must run again to update Infrahub, or to confirm that Infrahub is up to date"
     ),
+    "paused": State("quiet", "paused", "The sync does not run on its schedule until somebody unpauses it"),
+    "no_worker": State("quiet", "no worker", "Nothing is synced until somebody starts a worker"),
     "warning": State("warn", "warning", "The sync made its last plan successfully, but with warnings"),
     # Changes
     "create": State("good", "create", "A new object"),
     "update": State("busy", "update", "An object with changed fields"),
-    "delete": State("bad", "delete", "The object is removed from the destination"),
-    "release": State("warn", "release", "The source releases ownership of an object or some of its fields"),
+    "delete": State("bad", "delete", "The object is deleted from Infrahub"),
+    "release": State("warn", "give up ownership", "The source stops owning an object or some of its fields"),
     "conflict": State("warn", "conflict", "This source disagrees with the source that owns the field"),
     "protected": State("warn", "protected", "The plan overwrites a protected value"),
-    "skip": State("quiet", "not applied", "The change is held, was rejected, has a problem, or is left alone"),
-    "held": State("warn", "held", "The change is waiting for a person's decision, or for another change"),
+    "skip": State("quiet", "not applied", "The change is waiting, was rejected, has a problem, or is left alone"),
+    "held": State("warn", "waiting", "The change is waiting for a person's decision, or for another change"),
     "left_alone": State("quiet", "left alone", "Left unchanged because of a setting, a rule or a person's decision"),
-    "kept": State("quiet", "not in the source", "Not in the source. The object stays at the destination."),
+    "kept": State("quiet", "not in the source", "Not in the source. The object stays in Infrahub."),
     # Operations
-    "skipped": State("quiet", "left alone", "Not in the source. The object stays at the destination."),
+    "skipped": State("quiet", "left alone", "Not in the source. The object stays in Infrahub."),
     "unknown": State(
-        "warn", "in doubt", "The write was not confirmed, and it is not known whether Infrahub applied it"
+        "warn", "in doubt", "It is not known whether Infrahub applied the change"
     ),
     "seen": State("good", "effect seen", "The write was not confirmed, but a check found the planned result"),
     "not_seen": State("bad", "no effect seen", "The write was not confirmed, and a check found no trace of it"),
