@@ -361,8 +361,7 @@ def _format_pair(pair: Pair) -> str:
     return f"{pair.table.name}={pair.kind.kind}"
 
 
-def _print_report(result: InitResult, options: InitOptions) -> None:
-    scaffold = result.scaffold
+def _print_totals(scaffold: Scaffold) -> None:
     report = scaffold.report
     for row_set, count in report.matches.items():
         matched, *others = count.describe()
@@ -373,6 +372,12 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
         print_line(report.summary, "bold")
     if report.created:
         print_line(f"  {report.describe_first_sync()}")
+
+
+def _print_report(result: InitResult, options: InitOptions) -> None:
+    scaffold = result.scaffold
+    report = scaffold.report
+    _print_totals(scaffold)
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
     _print_offer(report.offered, _build_update_command(result.config_file, result.binding, options), indent="  ")

@@ -141,11 +141,20 @@ def _list_name_parts(kind: str, identity: Mapping[str, Any], secrets: SecretFiel
             values.append(SENSITIVE)
         elif is_reference(value):
             peer_names.extend(_list_name_parts(value["peer_kind"], value["identity"], secrets))
+        elif _is_unresolved_reference(value):
+            peer_names.extend(value[0]["unique_id"].split("__"))
         elif isinstance(value, str):
             values.append(_HIDDEN_SPACE.sub(r"\\u0020", value))
         else:
             values.append(format_value(_mask_parts(value, secrets)))
     return peer_names + values
+
+
+def _is_unresolved_reference(value: Any) -> bool:
+    """Return whether a part of an identity is the name by which a skipped row refers to an object."""
+    if not isinstance(value, list) or len(value) != 1 or not isinstance(value[0], Mapping):
+        return False
+    return isinstance(value[0].get("unique_id"), str)
 
 
 def _is_row_position(field: str, value: Any) -> bool:

@@ -504,7 +504,7 @@ def list_added_fields(added: Collection[str], entries: Sequence[DraftEntry]) -> 
         if not places:
             raise UsageError(
                 f"No file has the column {with_close_match(name, columns)}.",
-                next_action="correct the name. Comments in the mapping list the columns to add, but never secrets",
+                next_action="correct the name, using the comments in the mapping; secrets are never listed there",
             )
         if not any(entry.reads(column) for entry, column in places):
             reason = places[0][0].doubts.get(

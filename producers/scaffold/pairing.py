@@ -98,7 +98,7 @@ class Overrides:
             if kind_name not in kind_names:
                 raise UsageError(
                     f"The schema has no kind {with_close_match(kind_name, kind_names)}.",
-                    next_action=f"correct the kind in --pair, or use {NEW_KIND} or {NO_KIND}. The kind cannot be a generic",
+                    next_action=f"correct the kind, which cannot be a generic, or use {NEW_KIND} or {NO_KIND}",
                 )
             if kind_name == NEW_KIND and not can_extend:
                 raise UsageError(

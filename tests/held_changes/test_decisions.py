@@ -98,16 +98,16 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
         page = window.page
         await window.log_in(server.tokens[Role.APPROVER], "/runs")
         await expect(page.get_by_role("row").filter(has_text="3 updated")).to_contain_text("applied")
-        await expect(page.get_by_role("row").filter(has_text="waiting for approval")).to_have_count(1)
+        await expect(page.get_by_role("row").filter(has_text="waiting for a decision")).to_have_count(1)
 
         await window.open(f"/bindings/1/runs/{run}/review")
-        await expect(page.locator("main")).to_contain_text("held because it deletes 2 objects")
+        await expect(page.locator("main")).to_contain_text("deletes 2 objects")
         await window.require_accessible()
         await page.get_by_label("Reject BuiltinTag d").check()
         await page.get_by_label("Reason").fill("still in service")
         await page.get_by_role("button", name="Reject selected").click()
 
-        await expect(page.locator("main")).to_contain_text(f"This plan has the remaining changes of {run}")
+        await expect(page.locator("main")).to_contain_text(f"not rejected in {run}")
         await expect(page.get_by_role("rowheader")).to_have_count(1)
         await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
         await window.require_no_sideways_scroll()

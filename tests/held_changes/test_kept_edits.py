@@ -75,7 +75,7 @@ async def test_blame_shows_a_kept_edit_for_as_long_as_it_is_kept(net: Network, p
         for page in ("", "/review"):
             decided = (await user.get(f"/bindings/1/runs/{decision.run_id}{page}")).text
             assert decided.index("Edit kept by") < decided.index("This plan waited")
-            assert [text for text in ("Held:", ">rejected<", "chip bad", "on_drift") if text in decided] == []
+            assert [text for text in ("for waiting:", ">rejected<", "chip bad", "on_drift") if text in decided] == []
     for text in texts:
         assert "typed-by-hand" in text
         assert "A mistake." in text

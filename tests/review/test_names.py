@@ -30,6 +30,10 @@ def test_object_is_shown_by_kind_and_name(identity: dict[str, Any], expected: st
     assert format_value([pair("Kind", **identity)]) == f"[{expected}]"
 
 
+def test_skipped_row_is_named_after_the_object_that_it_refers_to() -> None:
+    assert format_name({"name": "Gi0/9", "device": [{"unique_id": "ams__sw41"}]}) == "ams / sw41 / Gi0/9"
+
+
 @pytest.mark.parametrize(("object_id", "name"), [("18d52a8a-9aa5f52866e2", "#f52866e2"), ("#peer-link", "#peer-link")])
 def test_keyless_object_is_named_by_the_end_of_its_id_or_by_its_client_id(object_id: str, name: str) -> None:
     assert format_name({"id": object_id}) == name

@@ -168,7 +168,7 @@ def test_few_ports_that_exist_under_longer_names_are_not_created_again(trial: Tr
 def test_ports_that_come_before_their_devices_say_to_sync_those_first(trial: Trial) -> None:
     trial.serve_schema(load_library())
     output = " ".join(init(trial, "ports.csv", "Switch,Port\nsw1,e1\n", code=1).split())
-    assert "Sync the referenced objects first" in output
+    assert "linked objects first" in output
     assert "--pair" not in output
 
 

@@ -146,7 +146,7 @@ def test_link_that_another_source_owns_is_a_comment_until_it_is_added(trial: Tri
     row = {"Hostname": "dmi01-akron-sw01", "Serial": "A1", "Site": "DM-Akron", "Location": "DM-Akron"}
     exports.write_files(trial.folder / "sheet", {"assets.json": [row]})
     init(trial, "json", "sheet")
-    assert "#   Location  (doubtful: netbox owns the link location)" in trial.read("sheet.yml")
+    assert "#   Location  (because netbox owns the link location)" in trial.read("sheet.yml")
     assert "reference" not in trial.read("sheet.yml")
 
     trial.run("init", "--update", "--config-file", "sheet.yml", "--add", "Site")

@@ -91,7 +91,7 @@ def test_same_name_in_the_namespace_of_another_subject_gives_no_pair(trial: Tria
     [
         (attribute("bought", "DateTime"), "AcmeDevice needs a value for bought"),
         (relationship("budget", "AcmeBudget", optional=False), "AcmeDevice would need a placeholder for budget"),
-        (attribute("serial", "Number", unique=True), "AcmeDevice cannot take 1 of the 2 rows"),
+        (attribute("serial", "Number", unique=True), "1 of the 2 rows would not fit"),
     ],
 )
 def test_new_kind_is_preferred_to_a_doubtful_one(trial: Trial, field: Row, reason: str) -> None:

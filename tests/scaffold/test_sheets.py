@@ -35,13 +35,16 @@ def list_peers(trial: Trial, kind_name: str, field: str) -> dict[str, str | None
 def test_export_gives_devices_with_their_peers_and_stores_nothing_twice(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     trial.serve_schema(load_library())
-    assert "3 of 3 objects will arrive (100%), with 17 of 19 values" in init(trial, EXPORT, name="netbox_devices (2)")
+    report = init(trial, EXPORT, name="netbox_devices (2)")
+    assert "3 of 3 objects will arrive (100%), with 17 of 19 values" in report
     assert "#   Location\n" in trial.read()
 
     assert list_peers(trial, "DcimDevice", "location") == {"sw1": "Amsterdam/R1", "sw2": "Berlin/R1", "sw3": "Berlin"}
     assert list_peers(trial, "DcimDeviceType", "manufacturer") == {"X100": "Acme", "X200": "Acme"}
     assert [operation.kind for operation in trial.plan()].count("LocationRack") == 2
-    trial.run(*SYNC)
+    created = re.search(r"(\d+) created", trial.run(*SYNC))
+    assert created
+    assert f"will create {created[1]} objects in all" in report
     assert not trial.plan()
     assert "Nothing is new." in trial.run("init", "--update")
 

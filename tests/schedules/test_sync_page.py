@@ -105,6 +105,7 @@ async def test_controls_return_to_the_page(site: Installation, operator: Visitor
 
     await press("pause")
     assert (await site.get_status()).pause_reason == "CHG-7"
+    assert f'href="{PAGE}#unpause"' in await read_attention(operator)
     await press("unpause")
     await press("trigger")
     status = await site.get_status()
@@ -170,13 +171,13 @@ async def test_overview_starts_with_counts_that_a_refresh_renews(site: Installat
     await site.sync()
     page = (await operator.get("/")).text
     assert page.index('id="health"') < page.index('id="syncs"') < page.index('id="activity"')
-    assert read_health(page) == "1 of 1 syncs in sync 3 operations applied in total 0 failed in total"
+    assert read_health(page) == "1 of 1 syncs in sync 3 objects changed in total 0 changes failed in total"
 
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, branch=site.cli.branch))
     site.write("abcd")
     site.cli.apply(site.cli.plan())
     fragment = await operator.get_fragment("/")
-    assert read_health(fragment.text) == "0 of 1 syncs in sync 3 operations applied in total 1 failed in total"
+    assert read_health(fragment.text) == "0 of 1 syncs in sync 3 objects changed in total 1 change failed in total"
 
 
 @pytest.mark.slow

@@ -177,7 +177,7 @@ async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(save
             assert (rejected.status_code, "CHG-1" in rejected.text) == (status, True)
         for _ in range(2):
             accepted = await user.send("/commit", form)
-        assert "The plan is committed" in (await user.get(accepted.headers["location"])).text
+        assert "is submitted" in (await user.get(accepted.headers["location"])).text
     [command] = await saved.server.service.ledger.inbox.list_open_commands(1)
     assert (command.body["reason"], command.body["policy"]["allow_stale"]) == ("CHG-1", True)
 

@@ -117,7 +117,7 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await require_review_starts_with_the_router(window)
             await decide(window, "Delete")
             await expect(page.locator("main")).to_contain_text("Also deleted")
-            await expect(page.locator("main")).not_to_contain_text("Held")
+            await expect(page.locator("main")).not_to_contain_text("Reason for waiting")
             await attend_to(window, "assets", EDITED_SWITCH)
             await decide(window, "Overwrite the edit")
             await attend_to(window, "discovery", DISPUTED_SWITCH)

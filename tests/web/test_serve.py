@@ -48,7 +48,7 @@ def test_run_is_reverted_from_the_dashboard(cli: CommandLine) -> None:
         review = browser.post(f"{path}/revert", data=hidden_fields(browser.get(path).text))
         assert review.status_code == 200, review.text
         form = hidden_fields(review.text)
-        assert "The plan is committed" in browser.post("/commit", data=form).text
+        assert "is submitted" in browser.post("/commit", data=form).text
     reverted = cli.summary(cli.apply({"run": form["run"], "plan_checksum": form["expected_checksum"]}), 0)
     assert (reverted["applied"], reverted["actor"]) == (1, "local")
 

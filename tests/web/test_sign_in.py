@@ -221,8 +221,8 @@ async def test_one_commits_another_approves_and_a_third_sees_nothing(
     ):
         await sign_in(ada, "ada", f"/plans/{planned['run']}")
         await ada.page.get_by_label("Reason").fill("CHG-1007")
-        await ada.page.get_by_role("button", name="Commit").click()
-        await expect(ada.page.locator("main")).to_contain_text("committed by ada (signed in)")
+        await ada.page.get_by_role("button", name="Submit").click()
+        await expect(ada.page.locator("main")).to_contain_text("submitted by ada (signed in)")
         cli.apply(planned)  # This plays the worker.
 
         await ada.open(f"{run_path}/review")

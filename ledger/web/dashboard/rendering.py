@@ -236,7 +236,9 @@ STATES: Mapping[str, State] = {
     "failed": State("bad", "failed", "Infrahub did not apply the change"),
     "interrupted": State("bad", "interrupted", "Stopped at a change that Infrahub may or may not have applied"),
     "refused": State("bad", "refused", "The plan was refused, and this attempt wrote nothing"),
-    "waiting": State("warn", "waiting for a decision", "Nothing is written until a person approves or rejects the plan"),
+    "waiting": State(
+        "warn", "waiting for a decision", "Nothing is written until a person approves or rejects the plan"
+    ),
     "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
     "edit_kept": State("quiet", "edit kept", "A person chose to keep a manual edit in Infrahub"),
     "superseded": State(
@@ -269,9 +271,7 @@ STATES: Mapping[str, State] = {
     "kept": State("quiet", "not in the source", "Not in the source. The object stays in Infrahub."),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. The object stays in Infrahub."),
-    "unknown": State(
-        "warn", "in doubt", "It is not known whether Infrahub applied the change"
-    ),
+    "unknown": State("warn", "in doubt", "It is not known whether Infrahub applied the change"),
     "seen": State("good", "effect seen", "The write was not confirmed, but a check found the planned result"),
     "not_seen": State("bad", "no effect seen", "The write was not confirmed, and a check found no trace of it"),
     "unclear": State(
