@@ -164,6 +164,7 @@ async def test_outline_has_the_totals_and_first_changes_of_the_review(
     for ordinal, operation in enumerate(plan.operations):
         is_only_recorded = operation.action == "delete" and not operation.is_executed_delete
         await writable.recording.outcome(plan, ordinal, "skipped" if is_only_recorded else "applied")
+    await service.projector.projections.catch_up()
     run = await service.get_run(1, plan.run_id)
     activity = await load_activity(service.ledger, "all", datetime.now(UTC))
     assert activity is not None

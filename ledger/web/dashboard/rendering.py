@@ -222,11 +222,11 @@ class State(NamedTuple):
 
 STATES: Mapping[str, State] = {
     # Runs
-    "open": State("busy", "open", "Waiting for a worker"),
+    "open": State("busy", label_status("open"), "Waiting for a worker"),
     "running": State("busy", "running", "A worker is applying the run"),
     "stalled": State("warn", "stalled", "The run has started, but no worker is applying it"),
     "applied": State("good", "applied", "Applied successfully"),
-    "proposed": State("warn", "proposed", "Applied to a branch of its own, for a person to merge"),
+    "proposed": State("warn", "waiting for a merge", "Applied to a branch of its own, for a person to merge"),
     "merged": State("good", "merged", "A person has merged the run's Proposed Change"),
     "withdrawn": State("quiet", label_status("withdrawn"), "A later sync closed the run's Proposed Change"),
     "deferred": State(
@@ -249,7 +249,7 @@ STATES: Mapping[str, State] = {
     # Syncs
     "in_sync": State("good", "in sync", "Infrahub matches the source, except where the settings allow a difference"),
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
-    "problems": State("warn", "problems", "The last sync found differences that it cannot apply"),
+    "problems": State("warn", "has problems", "The last sync found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until its cause is fixed"),
     "failing": State("bad", "failing", "The sync failed when it last tried to make or apply a plan"),
     "pending": State(
