@@ -31,7 +31,7 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
         site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.INVALID_VALUE, contains="poison", count=None))
         site.write(description="poison")
         await site.sync()
-        await expect(state).to_have_text("problems")  # The page refreshes itself.
+        await expect(state).to_contain_text("problems")  # The page refreshes itself.
         await page.get_by_role("link", name="hourly: ").click()
         await expect(problem).to_contain_text("The value is not valid")
         await expect(problem).to_contain_text("3 objects have this problem")

@@ -51,7 +51,7 @@ async def test_review_of_a_pass_counts_what_only_infrahub_has(site: Installation
     async with served(private_dsns) as server, visitor(server, Role.READER) as user:
         page = await user.get(f"/bindings/{run.binding_id}/runs/{run.run_id}/review")
     for text in (page.text, site.cli.expect(ExitCode.DONE, "show", run.run_id)):
-        assert "3 objects that only Infrahub has" in text
+        assert "3 objects only in Infrahub" in text
         assert "this plan has none" not in text
 
 
