@@ -22,6 +22,7 @@ def test_update_removes_old_examples_and_keeps_the_notes_of_the_user(trial: Tria
     trial.serve_kinds(kind("Device"))
     init(trial, "devices.csv", "Name,Login,Note: old\nsw1,sesame,sesame\n")
     expected = trial.read().replace("#   Login", "#   Login  ask Ada") + '\n#   owner: "Ada"\n'
+    expected = expected.replace("To add one", "To take one")  # The heading of the releases that wrote examples.
     (trial.folder / "config.yml").write_text(expected)
     for name in FILES:
         (trial.folder / name).write_text(re.sub("(#   (Login|Note: old))", r'\1: "a: \\"sesame"', trial.read(name)))
