@@ -370,8 +370,6 @@ def _print_totals(scaffold: Scaffold) -> None:
             print_line(f"  {sentence}")
     if not scaffold.files or not all(entry.is_update_only for entry in scaffold.files):
         print_line(report.summary, "bold")
-    if report.created:
-        print_line(f"  {report.describe_first_sync()}")
 
 
 def _print_report(result: InitResult, options: InitOptions) -> None:
@@ -381,6 +379,8 @@ def _print_report(result: InitResult, options: InitOptions) -> None:
     for sentence in report.list_omissions():
         print_line(f"  {sentence}")
     _print_offer(report.offered, _build_update_command(result.config_file, result.binding, options), indent="  ")
+    if report.created:
+        print_line(report.describe_first_sync())
     for problem in report.problems:
         _print_problem_rows(problem, limit=_MAX_PROBLEM_ROWS if scaffold.files else 0)
     for heading, lines in report.list_lost_values().items():
