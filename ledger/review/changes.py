@@ -170,7 +170,7 @@ def describe_conflict(resource: Resource, conflict: FieldConflict) -> str:
     value, owner_value = conflict.format_values(kind)
     label = f"{format_object(kind, identity)} {escape_name(conflict.field)}"
     if conflict.status == "changed":
-        holder = f", which {escape_name(conflict.owner)} claims" if conflict.owner else ""
+        holder = f", which {escape_name(conflict.owner)} supplies" if conflict.owner else ""
         return f"{label}: was {value} before the run, and is now {owner_value}{holder}"
     return f"{label}: this source has {value}, the owner {escape_name(conflict.owner)} has {owner_value}"
 
@@ -279,7 +279,7 @@ def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[
     names = dict(zip(peers, format_values(kind, field, list(peers.values())), strict=True))
     removed = sorted(f"- {names[key]}" for key in before.keys() - after.keys())
     added = sorted(f"+ {names[key]}" for key in after.keys() - before.keys())
-    line = f"{format_count(len(before), 'peer')} → {format_count(len(after), 'peer')}"
+    line = f"{format_count(len(before), 'link')} → {format_count(len(after), 'link')}"
     return ChangeText(line, _limit_lines(removed + added))
 
 

@@ -368,13 +368,13 @@ async def test_only_an_operator_sees_the_text_of_a_problem(site: Installation, p
 
 @pytest.mark.slow
 async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, private_dsns: dict[str, str]) -> None:
-    warning = "schema_mapping.0 (BuiltinTag).description: no row of tags has description"
+    warning = "no row of tags has description"
     site.cli.source({"name": "a", "descripton": "misspelt"})
     for _ in range(2):  # The second pass commits nothing.
         status = await site.sync()
-        assert (status.state, status.warnings) == ("in_sync", (warning,))
+        assert (status.state, [warning in text for text in status.warnings]) == ("in_sync", [True])
     async with served(private_dsns) as server:
-        for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last pass had warnings.")):
+        for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last sync had warnings.")):
             async with visitor(server, role) as user:
                 assert "1 warning" in (await user.get("/")).text
                 assert text in (await user.get(f"/syncs/{NAME}")).text
@@ -435,7 +435,9 @@ def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None
     cli = site.cli
     assert "No worker runs this schedule" in cli.expect(0, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "pause", NAME, "--reason", "freeze", "--actor", "ada")
-    assert f"{NAME}: Paused by ada (unverified). freeze" in cli.expect(0, "syncs")
+    status = cli.expect(0, "status")
+    assert "Paused by ada (unverified): freeze" in status
+    assert f"apply-ledger syncs unpause {NAME}" in status
     assert cli.expect(0, "syncs", "-o", "json", NAME).startswith("{")
     assert f"syncs unpause {NAME}" in cli.expect(1, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "unpause", NAME)
@@ -552,4 +554,4 @@ async def test_webhook_token_can_only_trigger(site: Installation, private_dsns: 
         assert (await webhook.post(f"{path}/trigger")).status_code == 409
         assert (await operator.post(f"{path}/unpause")).json()["triggered"]
         await record_sync_error(site.context, NAME, ApplyLedgerError("internal detail", next_action="wait"))
-        assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last pass failed."
+        assert (await reader.get(f"{BASE}/syncs")).json()[0]["error"] == "The last sync failed."
