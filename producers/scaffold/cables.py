@@ -36,7 +36,9 @@ LABEL_COLUMN = Column(name="label", type="text")
 
 SEE_EXAMPLE = "see the example under 'Cables' in docs/reference/init.md"
 
-MISSING_PORTS = f"no row is a valid cable between two ports that are in another file or in Infrahub ({SEE_EXAMPLE})"
+MISSING_PORTS = (
+    f"none of its cables connects two known ports (check the names of the devices and ports, or {SEE_EXAMPLE})"
+)
 """Why a sheet of cables is left out if every row would fail."""
 
 _WORD = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+|[0-9]+")
@@ -211,7 +213,9 @@ def _build_ends(link: Relationship, ends: Sequence[_End], schema: Schema) -> Fie
     hosts = [schema.parsed.kinds[name] for name in schema.parsed.concrete_kinds(host_link.peer)] if host_link else []
     has_named_hosts = any(is_host(host, schema) and len(list_key_fields(host)) == 1 for host in hosts)
     if host_link is None or len(key) != 2 or not has_named_hosts:
-        raise UnmappableError(f"the names of a device and a port do not identify a port ({SEE_EXAMPLE})")
+        raise UnmappableError(
+            f"the schema needs more than a device's name and a port's name to identify a port ({SEE_EXAMPLE})"
+        )
 
     references = []
     for end in ends:
