@@ -85,7 +85,7 @@ def test_single_peers_lists_and_terminations_are_references(value: Any, many: bo
     assert parse_references(value, many=many, field="x", plain=PlainValues(text="key", number="id")) == references
 
 
-@pytest.mark.parametrize(("value", "said"), [({"pk": 1, "name": "a"}, "its keys: pk, name"), (["a", "b"], "has 2")])
+@pytest.mark.parametrize(("value", "said"), [({"pk": 1, "name": "a"}, "its keys: pk, name"), (["a", "b"], "names 2")])
 def test_unusable_reference_says_what_was_found(value: Any, said: str) -> None:
     with pytest.raises(InvalidRowError, match=said):
         parse_references(value, many=False, field="x", plain=PlainValues(text="key", number="id"))
