@@ -457,6 +457,6 @@ def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
     if run.state is RunState.PROPOSED:
         return "is waiting for its Proposed Change to be merged"
     if run.state is RunState.WAITING and run.approval is not None:
-        reasons = " and ".join(hold.reason for hold in run.approval.request.holds)
+        reasons = ", and also because ".join(hold.reason for hold in run.approval.request.holds)
         return f"waits for approval, because {shorten_text(reasons)}" if reasons else "waits for approval"
     return None

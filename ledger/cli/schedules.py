@@ -329,8 +329,8 @@ def describe_adopted_objects(count: int) -> str:
 def describe_rejected_run(run_id: str) -> str:
     """Return the note about a rejection that keeps changes out, with the command that lifts it."""
     return (
-        f"The source asks for changes that were rejected. See `apply-ledger show {run_id}`. "
-        f"Correct the source, or lift the rejection with `apply-ledger approve {run_id} --reason TEXT --yes`."
+        f"The source still asks for changes that were rejected (see `apply-ledger show {run_id}`). Correct the source, "
+        f"or have the changes planned again with `apply-ledger approve {run_id} --reason TEXT --yes`."
     )
 
 

@@ -145,6 +145,13 @@ def format_count(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'' if count == 1 else 's'}"
 
 
+def format_sources(*names: str) -> str:
+    """Return ``source 'assets'`` or ``sources 'east' and 'west'``. A bare name could be read as an ordinary word."""
+    noun = "source" if len(names) == 1 else "sources"
+    quoted = [f"'{name}'" for name in names]
+    return f"{noun} {' and '.join(quoted)}"
+
+
 def format_rate(per_second: float) -> str:
     """Format a rate, with decimals only if it is low."""
     return f"{per_second:,.0f}" if per_second >= 10 else f"{round(per_second, 2):.2g}"

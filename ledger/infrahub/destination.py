@@ -251,7 +251,12 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause, reason: str | None = None
     ) -> OutcomeUnknownError:
         """Build the error for an unconfirmed write. ``reason`` must be redacted, and defaults to the response."""
-        problem = "Infrahub did not confirm" if exchange.sent else "Could not send"
+        if not exchange.sent:
+            problem = "Could not send"
+        elif cause in REFUSALS:
+            problem = "Infrahub returned an error for"
+        else:
+            problem = "Infrahub did not confirm"
         reason = reason or self._describe_response(operation, exchange)
         code = exchange.server_code
         return OutcomeUnknownError(

@@ -221,8 +221,14 @@ class Approval(BaseModel):
 
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
-        who = f"{self.decision.principal}: {shorten_text(self.decision.reason)}" if self.decision else "nobody"
-        return f"rejected by {who} (undo with `apply-ledger approve {self.run_id} --reason TEXT --yes`)"
+        who = (
+            f'{self.decision.principal}, who wrote "{shorten_text(self.decision.reason)}"'
+            if self.decision
+            else "nobody"
+        )
+        return (
+            f"rejected by {who}. To have it planned again, run `apply-ledger approve {self.run_id} --reason TEXT --yes`"
+        )
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this request is untried and has the same changes, so that no new request is needed."""

@@ -81,7 +81,7 @@ class Problem(Finding):
         if self.held_back:
             sentences.append(f"This also keeps {format_count(self.held_back, 'other object')} from being synced.")
         if self.unlinked:
-            sentences.append(f"{format_count(self.unlinked, 'object')} can still be synced, except for a link.")
+            sentences.append(f"This keeps a link of {format_count(self.unlinked, 'object')} from being synced.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

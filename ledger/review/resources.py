@@ -608,7 +608,7 @@ def _group_by_cause(
         yield f"Waiting ({label}), because {reason}{ending}", held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield "Waiting only because they depend on one of the changes above:", dependents
+        yield "Waiting only because of the changes above:", dependents
 
 
 def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:

@@ -269,7 +269,8 @@ def _report_blocked(wanted: WantedDeletes, plan: DeletePlan) -> list[Finding]:
     return [
         Finding(
             code=PlanningError.code,
-            message=f"{wanted.origins[node_id]}: {wanted.graph.get_label(node_id)} cannot be deleted: {reason}.",
+            message=f"{wanted.origins[node_id]}: {wanted.graph.get_label(node_id)} cannot be deleted, "
+            f"because {reason}.",
             next_action="update or delete the objects that block the delete, or keep the object",
         )
         for node_id, reason in plan.blocked.items()

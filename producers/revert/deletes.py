@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 
 from ledger.core.schema import POOL_SUFFIX, PROFILES_FIELD, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
+from ledger.core.text import format_sources
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.derived import is_query_membership
@@ -73,7 +74,7 @@ def inspect_created_objects(
             continue
         all_edits += edits
         if others := claims.list_other_users(item.id):
-            kept_reasons[item.id] = f"is still used by {' and '.join(others)}"
+            kept_reasons[item.id] = f"is still used by {format_sources(*others)}"
         elif edits:
             kept_reasons[item.id] = f"has changed since the run ({', '.join(edit.detail.field for edit in edits)})"
     return CreatedObjects(nodes, graph, all_edits, kept_reasons)

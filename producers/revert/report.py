@@ -4,7 +4,7 @@ A plan includes a *coverage report*, which has one line per object. This module 
 lines:
 
 - A field was edited later: "description has changed since the run".
-- Another source or object prevents a delete: "it cannot be deleted: it is still used by netbox".
+- Another source or object prevents a delete: "it cannot be deleted, because it is still used by source 'netbox'".
 - Data cannot be restored: "not restorable: the password key was not stored". This reason is also shown as a warning.
 
 If an object cannot be deleted, no further reasons are listed, because the whole object stays unchanged.
@@ -81,7 +81,7 @@ def add_omissions(
             continue
         reasons = [f"{item.field} has changed since the run" for item in conflicts_by_node[node] if item.is_lost]
         if node in blocked:
-            reasons = [f"it cannot be deleted: {blocked[node]}"]
+            reasons = [f"it cannot be deleted, because {blocked[node]}"]
         elif node in notes_by_node:
             loss = f"not restorable: {'; '.join(notes_by_node[node])}"
             reasons.append(loss)

@@ -210,8 +210,8 @@ def test_platform_address_and_cluster_stay_while_a_virtual_machine_uses_them(sit
         output = site.sync_rows({name: [] for name in used}, *mapping)
 
     output = " ".join(output.split())
-    assert "refers to DcimPlatform 'linux' in platform" in output
-    assert "refers to IpamIPAddress '10.0.0.1/24' in primary_address" in output
+    assert "still links to it (field platform)" in output
+    assert "still links to it (field primary_address)" in output
     assert "ClusterHosting 'pool' cannot be deleted" in output
     assert {platform, address, pool} <= site.cli.sandbox.store.branches[site.cli.branch].nodes.keys()
 

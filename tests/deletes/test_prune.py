@@ -199,9 +199,9 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
     run = await prune(lab, empty(inventory))
     assert list_writes(run) == ["delete free"]
     assert get_blocked(run) == {
-        "h": "that would also delete LabCard 'manual', which does not belong to a",
+        "h": "that would also delete LabCard 'manual', which does not belong to source 'a'",
         "c": "it is part of LabHost 'h', which cannot be deleted",
-        "t": "LabHost 'h' refers to LabTag 't' in tags",
+        "t": "LabHost 'h' still links to it (field tags)",
     }
     assert sorted(problem.examples for problem in run.findings) == [["LabHost 'h'", "LabCard 'c'"], ["LabTag 't'"]]
 
@@ -211,7 +211,7 @@ async def test_claim_of_another_source_blocks_the_cascade(lab: Lab) -> None:
     await load(lab, HOST)
     await load(lab, {"Card": {"c": {}}}, "b")
     assert get_blocked(await prune(lab, empty(HOST))) == {
-        "h": "that would also delete LabCard 'c', which is still used by b"
+        "h": "that would also delete LabCard 'c', which is still used by source 'b'"
     }
 
 

@@ -52,7 +52,7 @@ async def test_references_and_other_sources_block_deletes(lab: DocumentLab) -> N
     assert site.startswith("lab.ndjson:1, operation 1: LabSite 's' cannot be deleted")
     assert "(plan reference #r) refers to" in site
     assert "LabHost 'a' refers to" in tag
-    assert "still used by other" in role
+    assert "still used by source 'other'" in role
 
 
 async def test_entry_cannot_refer_to_a_deleted_object(lab: DocumentLab) -> None:
@@ -180,7 +180,7 @@ async def test_component_without_the_fields_of_the_scope_goes_with_its_parent(la
 async def test_teardown_keeps_the_claims_on_other_objects(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a", "b"), source="other")
     await lab.converge(destroy("Host", name="a"), source="other")
-    assert "still used by other" in (await lab.refuse(reconcile("Host")))[0]
+    assert "still used by source 'other'" in (await lab.refuse(reconcile("Host")))[0]
 
 
 async def test_review_counts_the_objects_that_a_document_releases(lab: DocumentLab) -> None:

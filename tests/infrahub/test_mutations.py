@@ -200,7 +200,7 @@ async def test_unknown_outcome_names_the_object_and_quotes_every_error() -> None
     with pytest.raises(OutcomeUnknownError) as caught:
         await apply(ScriptedInfrahub(), device("update"), refused("LabDeviceUpsert", *items))
     failure = caught.value
-    assert all(part in failure.message for part in ("did not confirm", "sw1", "bad a", "bad [redacted]"))
+    assert all(part in failure.message for part in ("returned an error", "sw1", "bad a", "bad [redacted]"))
     assert (failure.http_status, failure.server_code, failure.remedy) == (200, "ATTRIBUTE_REQUIRED", Remedy.REPLAN)
     assert classify_failure(failure, "").model_dump()["rejected"] is True
 

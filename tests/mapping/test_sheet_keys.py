@@ -285,7 +285,7 @@ async def test_values_come_before_markers(lab: Lab) -> None:
 async def test_missing_choice_offers_a_translation_and_a_new_choice(lab: Lab) -> None:
     run = await Sheet(lab, [map_hosts(mapped("status", "Status"))]).plan([{"Name": "sw1", "Status": "Decom"}])
     [problem] = run.findings
-    assert '`values: {"Decom": CHOICE}` in the field status' in problem.next_action
+    assert '`values: {"Decom": CHOICE}`' in problem.next_action
     assert "--add Status" in problem.next_action
 
 

@@ -72,7 +72,7 @@ async def test_dropped_object_is_named_once_with_the_source_that_keeps_it(lab: L
     await lab.sync("cmdb", hosts("a"))
     run = await lab.sync("netbox", hosts("b", "c"))
     (warning,) = run.warnings
-    assert "LabHost 'a' stays, because cmdb still has it" in warning
+    assert "LabHost 'a' stays, because source 'cmdb' still has it" in warning
     assert (run.findings, run.held) == ((), None)
     assert (await lab.plan("netbox", hosts("b", "c"))).warnings == ()
 
@@ -82,8 +82,8 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
     for source in ("netbox", "cmdb", "noc"):
         await lab.sync(source, shared)
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
-    assert "5 objects that netbox no longer has: LabHost 'z' stays, because cmdb and noc still have" in warning
-    assert warning.endswith("LabPort 'z / eth1' stays, because cmdb and noc still have it; and 2 more.")
+    assert "5 objects that source 'netbox' no longer has: LabHost 'z' stays" in warning
+    assert warning.endswith("LabPort 'z / eth1' stays, because sources 'cmdb' and 'noc' still have it; and 2 more.")
 
 
 async def test_dropped_port_is_pruned_although_another_host_asks_for_the_name_of_its_shared_host(lab: Lab) -> None:
@@ -97,4 +97,4 @@ async def test_dropped_port_is_pruned_although_another_host_asks_for_the_name_of
     plan = await lab.plan("netbox", renamed, config=config, prune=True, continue_on_error=True)
     (delete,) = read_saved_plan(plan.run_dir).operations
     assert (delete.is_executed_delete, delete.identity["host"]["identity"]) == (True, {"name": "sw1"})
-    assert "used by cmdb" in plan.findings[0].message
+    assert "used by source 'cmdb'" in plan.findings[0].message

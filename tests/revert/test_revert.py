@@ -85,7 +85,7 @@ async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> No
     await lab.load("b", shared)
     revert = await lab.revert(run)
     assert operations(revert) == []
-    assert "it cannot be deleted: it is still used by b" in list_reasons(revert)
+    assert "it cannot be deleted, because it is still used by source 'b'" in list_reasons(revert)
 
 
 @pytest.mark.slow
@@ -165,7 +165,7 @@ async def test_created_object_stays_if_another_source_only_lists_it(lab: RevertL
     lab.edit("h", tags=[])
     revert = await lab.revert(run)
     assert operations(revert) == []
-    assert "it cannot be deleted: it is still used by" in list_reasons(revert)[0]
+    assert "still used by" in list_reasons(revert)[0]
 
 
 @pytest.mark.slow

@@ -29,7 +29,7 @@ def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None
     assert (
         "can confirm it. "
         "Waiting (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
-        "Waiting only because they depend on one of the changes above: + LabHost 'needy'"
+        "Waiting only because of the changes above: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())
     listing = ChangeList(operations, coverage)
     causes = [listing.build_change(item).hold for item in listing.filter("", None, None)]

@@ -21,6 +21,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
+from ledger.core.text import format_sources
 from ledger.infrahub.cascades import DeleteGraph, Link, find_omissible_secrets
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
@@ -123,7 +124,7 @@ def _find_affected(graph: DeleteGraph, root: str) -> set[str]:
 
 def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: str) -> str | None:
     if others := context.claims.list_other_users(node_id):
-        return f"is still used by {' and '.join(others)}"
+        return f"is still used by {format_sources(*others)}"
     namespace = context.destination.default_namespace
     if namespace is not None and node_id == namespace.id:
         return "is the default namespace"
@@ -284,7 +285,16 @@ def _list_blockers(graph: DeleteGraph, cascade: Cascade, deleted_ids: Set[str], 
             subject = "it" if member == root else f"that would also delete {graph.get_label(member)}, which"
             blockers.append(f"{subject} {reason}")
     references = [link for link in graph.find_references(cascade) if link.holder.id not in deleted_ids]
-    return blockers + sorted(map(graph.describe_link, references))
+    return blockers + sorted(_describe_reference(graph, root, link) for link in references)
+
+
+def _describe_reference(graph: DeleteGraph, root: str, link: Link) -> str:
+    holder = graph.get_label(link.holder.id)
+    if link.peer.id == root:
+        return f"{holder} still links to it (field {link.field})"
+    return (
+        f"that would also delete {graph.get_label(link.peer.id)}, and {holder} still links to it (field {link.field})"
+    )
 
 
 def _join_blockers(blockers: Sequence[str]) -> str:

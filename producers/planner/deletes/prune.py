@@ -35,6 +35,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 
+from ledger.core.text import format_sources
 from ledger.infrahub.cascades import DeleteGraph, Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.holds import Hold
@@ -153,7 +154,7 @@ def _plan_candidates(context: PlanningContext, diff: Diff, prune: Prune, problem
 
     def explain_kept(node_id: str) -> str | None:
         if not is_own(context, node_id) and node_id not in prune.replaced:
-            return f"does not belong to {context.source}"
+            return f"does not belong to {format_sources(context.source)}"
         node = context.destination.nodes.get(node_id)
         is_mapped = node is not None and node.kind in context.mapping.kinds
         if node_id in skipped or (is_mapped and node_id not in prune.dropped):

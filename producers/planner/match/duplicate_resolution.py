@@ -29,6 +29,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
+from ledger.core.text import format_sources
 from ledger.ownership.rules import decide_conflict
 from ledger.plan.claims import Claim
 from producers.errors import PlanningError
@@ -189,11 +190,11 @@ class _Separator:
         for node in context.destination.find(row.ref):
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
-                change = f"{approval.request.source} has asked to rename or delete in run {approval.run_id}"
+                change = f"{format_sources(approval.request.source)} wants to rename or delete in run {approval.run_id}"
                 advice = "sync that source first" if approval.lifted else "approve or merge that run first"
             elif source := context.claims.pending_renames.get(node.id):
-                change = f"{source} is about to rename"
-                advice = f"correct the problems of {source} first"
+                change = f"{format_sources(source)} is about to rename"
+                advice = "correct the problems of that source first"
             else:
                 continue
             if context.claims.is_mapped(node.id) or self._find_known_nodes([row]):

@@ -366,9 +366,10 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
             advice="fill in the device and the port of that end, or remove the row if the cable is gone",
         )
     if isinstance(reference, UniqueId):
+        noun = kinds if len(link.peer_kinds) == 1 else "object"
         return _Diagnosis(
             cause="has an unknown name",
-            detail=f", but no such {kinds} exists in the source or in Infrahub",
+            detail=f", but no such {noun} exists in the source or in Infrahub",
             advice="correct the name. If the name is right, add the missing object to the source or to Infrahub",
         )
     if reference.object_type:

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
+from ledger.core.text import format_sources
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
@@ -135,8 +136,9 @@ def _block_rename(rename: Rename, holder: NodeRecord, sources: Sequence[str], pr
     # Deleting the holder in Infrahub would not help, because those sources would create it again.
     names = " and ".join(sources)
     error = PlanningError(
-        f"{rename.node.label} cannot be renamed, because {holder.label} has the new key and is used by {names}.",
-        next_action=f"rename or remove that object in {names}, and sync that change first",
+        f"{rename.node.short_label} cannot be renamed, because {holder.short_label} already exists, "
+        f"and is used by {format_sources(*sources)}.",
+        next_action=f"rename or remove that object in {format_sources(*sources)}, and sync that change first",
     )
     problems.block(rename.row.record, error, f"key used by {names}")
 
@@ -204,7 +206,7 @@ def _hold_reassigned_ids(
             sign = f"an earlier sync suspected that the source has reassigned the ids of these {kind} objects"
         else:
             continue
-        advice = "approve if the renames are real, or reject them to match these rows by key"
+        advice = "approve if the renames are real; if you reject them, each row updates the object that has its key"
         hold = Hold(cause="reassigned_ids", reason=f"{sign} ({advice})")
         writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):
@@ -241,7 +243,9 @@ def _explain_mass_rename(
         is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1
         is_majority = 2 * count > tracked[kind]
         if is_many and is_majority:
-            return f"{count:,} of {tracked[kind]:,} {kind} objects are renamed, which suggests a rebuilt source"
+            return (
+                f"{count:,} of {tracked[kind]:,} {kind} objects would be renamed, so the source may have been rebuilt"
+            )
     return None
 
 

@@ -172,15 +172,18 @@ def _can_mean_peers(choices: Sequence[Set[str]], peer_ids: Set[str]) -> bool:
 
 def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) -> list[str]:
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
-    by_position = {record.position: f"{record.label} stays with {node.label}" for record, node in former_nodes.items()}
+    by_position = {}
+    for record, node in former_nodes.items():
+        by_position[record.position] = f"{record.label} still updates the object that is now {node.short_label}"
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
     if omitted := len(by_position) - len(examples):
         examples.append(f"and {omitted:,} more")
     warning = (
-        f"The source has {format_count(len(by_position), 'outdated row')} with a name that now belongs to "
-        f"a different object: {'; '.join(examples)}. Update the name or the values in the source."
+        f"The source has {format_count(len(by_position), 'outdated row')} with the old name of a renamed object: "
+        f"{'; '.join(examples)}. Update the name in the source. If the row means the object that has this name now, "
+        "update the row's values instead."
     )
     return [warning]
 

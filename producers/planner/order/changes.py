@@ -293,10 +293,11 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
+            others = " and ".join(other.row.label for other in cycle if other is not draft)
             error = InvalidRowError(
-                f"{draft.row.label} swaps its key with another object: {path}.",
-                next_action="if the rows describe different objects than before, reject the waiting renames; "
-                "otherwise give one of the objects a temporary key in Infrahub",
+                f"{draft.row.label} swaps its key with {others}, which Infrahub cannot do in one step.",
+                next_action="if the renames are real, give one of the objects a temporary key in Infrahub. "
+                "Otherwise reject the waiting renames",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)

@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import cached_property
 
-from ledger.core.text import format_count
+from ledger.core.text import format_count, format_sources
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.scopes import Scope
 from ledger.ownership.releases import select_matching_baseline, subtract_values
@@ -336,4 +336,4 @@ def warn_about_unstated_values(
         examples.append(f"and {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
     count = sum(len(names) for _, names in objects)
     values = format_count(count, "value")
-    return [f"Infrahub keeps {values} that {context.source} no longer supplies: {'; '.join(examples)}."]
+    return [f"Infrahub keeps {values} that {format_sources(context.source)} no longer supplies: {'; '.join(examples)}."]

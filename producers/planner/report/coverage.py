@@ -140,7 +140,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
             identity=plan.objects[node_id].identity,
             action="skip",
             destination_id=NodeId(node_id),
-            reason=f"it cannot be deleted: {reason}",
+            reason=f"it cannot be deleted, because {reason}",
             disposition="problem",
             blocker=reason,
             problem=plan.outer_causes[node_id].key if node_id in plan.outer_causes else None,
@@ -151,7 +151,7 @@ def cover_blocked_deletes(plan: DeletePlan, providers: Providers) -> list[Covera
 
 
 def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iterator[CoverageLine]:
-    undated = f"{format_duration(context.sync.prune_after or 0)} after the removal is recorded"
+    undated = f"{format_duration(context.sync.prune_after or 0)} after this sync"
     for node_id, due_at in plan.postponed.items():
         node = context.destination.nodes[node_id]
         when = undated if due_at == AFTER_RELEASE else f"at {due_at}"
@@ -160,7 +160,7 @@ def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iter
             identity=node.identity or {DESTINATION_ID: node_id},
             action="skip",
             destination_id=NodeId(node_id),
-            reason=f"its delete waits for a grace period, which ends {when}",
+            reason=f"it will be deleted when its grace period ends {when}, unless its row returns",
             disposition="left_alone",
             due_at=due_at,
             providers=context.providers,

@@ -28,8 +28,8 @@ _KEY_CONFLICT_ADVICE = (
     "source creates its own"
 )
 _BLOCKED_DELETE_ADVICE = (
-    "to delete it, first remove the blocking objects or links from Infrahub and from every source that has them. "
-    "To keep it, put its row back into the source"
+    "remove that link or object from its source, or from Infrahub if somebody made it by hand. "
+    "To cancel the delete instead, restore the row that was removed"
 )
 _DISPLACED_ADVICE = (
     f"{_BLOCKED_DELETE_ADVICE}. A renamed row needs this object's key. If another source still uses that key to link "
@@ -110,7 +110,7 @@ def _iter_blocked_deletes(coverage: Iterable[CoverageLine], displaced: Set[str])
     blocked = [line for line in coverage if line.blocker]
     for line in sorted(blocked, key=rank):
         label = format_object(line.kind, line.identity)
-        message = f"{label} cannot be deleted: {line.blocker}."
+        message = f"{label} cannot be deleted, because {line.blocker}."
         # Removing a link by name does not help: its source restores the link as long as the node has that name.
         advice = _DISPLACED_ADVICE if line.destination_id in displaced else _BLOCKED_DELETE_ADVICE
         finding = Finding(code=PlanningError.code, message=message, next_action=advice)
@@ -130,7 +130,7 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     value, owner_value = conflict.format_values(kind)
     message = (
         f"Two sources disagree about the {conflict.field} of {label}: "
-        f"the owner, {conflict.owner}, has {owner_value}, but {source} has {value}."
+        f"the owner, '{conflict.owner}', has {owner_value}, but '{source}' has {value}."
     )
     # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
     advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE

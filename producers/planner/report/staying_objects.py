@@ -28,7 +28,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from ledger.core.text import format_count
+from ledger.core.text import format_count, format_sources
 from ledger.plan.changes import Change
 from ledger.plan.model import collect_removed
 from ledger.plan.report import MAX_EXAMPLES
@@ -93,7 +93,7 @@ def _explain_reference(node: NodeRecord, referrer: Referrer) -> _Explanation:
     target = "it" if referrer.peer.id == node.id else f"its {referrer.peer.short_label}"
     return _Explanation(
         node,
-        reason=f"{referrer.record.location} still refers to {target} in {referrer.path}",
+        reason=f"{referrer.record.location} still refers to {target} ({referrer.path})",
         remedy="To retire such an object, remove or correct every row that refers to it. To keep it, restore its row.",
     )
 
@@ -107,7 +107,7 @@ def _explain_unpruned(context: PlanningContext, node: NodeRecord) -> _Explanatio
     last_claimant = context.claims.get_last_claimant(node.id)
     if last_claimant not in (None, context.source):
         remedy = "To retire such an object, prune the source that had it last, or delete it in Infrahub."
-        return _Explanation(node, f"{last_claimant} was the last source to have it", remedy)
+        return _Explanation(node, f"{format_sources(last_claimant)} was the last to have it", remedy)
 
     if node.ref is None:
         reason = f"it cannot be identified ({node.unidentified_reason})"
@@ -125,7 +125,7 @@ def _describe_other_users(context: PlanningContext, node: NodeRecord) -> str:
     sources = claimants or context.claims.list_other_users(node.id)
     singular, plural = ("has", "have") if claimants else ("links to", "link to")
     verb = singular if len(sources) == 1 else plural
-    return f"{' and '.join(sources)} still {verb} it"
+    return f"{format_sources(*sources)} still {verb} it"
 
 
 def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
@@ -134,7 +134,7 @@ def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
     if omitted := len(ordered) - len(examples):
         examples.append(f"and {omitted:,} more")
     objects = format_count(len(ordered), "object")
-    summary = f"Infrahub keeps {objects} that {source} no longer has: {'; '.join(examples)}."
+    summary = f"Infrahub keeps {objects} that {format_sources(source)} no longer has: {'; '.join(examples)}."
     return f"{summary} {ordered[0].remedy}".rstrip()
 
 

@@ -166,8 +166,8 @@ def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> li
     count = len(content.written_targets.intersection(standing.postponed))
     if not count:
         return []
-    changes = format_count(count, "later change")
-    return [f"{changes} will be planned after run {standing.run_id} is approved or rejected."]
+    changes = format_count(count, "more change")
+    return [f"The source has {changes}, which will be planned after run {standing.run_id} is approved or rejected."]
 
 
 def _summarise_grace(content: PlanContent) -> GraceSummary:

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Mapping, Sized
 from typing import Any
 
 from ledger.core.connection_settings import ConnectionSettings
+from ledger.core.text import format_sources
 from ledger.plan.canonical import config_version
 from ledger.plan.holds import Hold
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
@@ -55,7 +56,7 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
     if current is None or confirmed is None:  # A document or a revert has no such settings.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.
-        return f"the earlier settings of {context.source} are unknown"
+        return f"the settings of {format_sources(context.source)} may have changed"
     changed = [_SETTING_NAMES.get(name, name) for name in current if current[name] != confirmed.get(name)]
     if not changed:
         return None
@@ -63,7 +64,7 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
         changed = [name for name in changed if name != "filters"]
     names = list(dict.fromkeys(changed))
     verb = "have" if len(names) > 1 or names == ["filters"] else "has"
-    return f"the {' and the '.join(names)} of {context.source} {verb} changed"
+    return f"the {' and the '.join(names)} of {format_sources(context.source)} {verb} changed"
 
 
 def can_hide_kind(context: PlanningContext, kind: str) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ledger.core.text import format_sources
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
@@ -36,7 +37,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
     for delete in deletes:
         for member in delete.cascade or ():
             if other := context.ledger.decisions.requested_claims.get(member.id):  # Its claim waits with its update.
-                reason = f"it deletes objects that source {other} has asked to update"
+                reason = f"it deletes objects that {format_sources(other)} has asked to update"
                 holds.append((delete.target, Hold(cause="claimed_elsewhere", reason=reason)))
     if destination_change := context.ledger.destination_change:
         hold = Hold(cause="destination_changed", reason=destination_change)

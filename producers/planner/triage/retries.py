@@ -40,7 +40,7 @@ from producers.planner.request import PlanRequest
 _MAX_ORDERED = 10
 """The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
-_RETRY_ADVICE = "Later syncs try again, at increasing intervals. To retry now, trigger the sync or run it without --yes"
+_RETRY_ADVICE = "A later sync tries again by itself. To retry now, use `syncs trigger`, or `sync` without --yes"
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,7 +144,10 @@ def _describe_failure(operation: PlannedOperation, write: FailedWrite) -> Occurr
     # Infrahub gives its reason only as text. Writes of the same fields that fail alike probably have one cause.
     fields = ",".join(sorted(write.operation.field_values))
     key = f"{FAILED_WRITE_PREFIX}{operation.action}:{operation.kind}:{fields}:{write.error}"
-    advice = f"correct the cause in the source or in Infrahub. {_RETRY_ADVICE}"
+    remedy = "correct the cause in the source or in Infrahub"
+    if write.is_denied:
+        remedy = "grant the missing permission to the account of the Infrahub token"
+    advice = f"{remedy}. {_RETRY_ADVICE}"
     code = WriteDeniedError.code if write.is_denied else write.error
     finding = Finding(code=code, message=write.message, next_action=advice)
     return Occurrence(key, format_object(operation.kind, operation.identity), finding)

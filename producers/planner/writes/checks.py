@@ -97,10 +97,13 @@ def _advise_on_choice(context: PlanningContext, draft: Draft, attribute: Attribu
     if context.sync.schema_advice is None:
         return None
     value = json.dumps(mask_value(attribute.name, draft.desired.values[attribute.name]), ensure_ascii=False)
-    translation = escape_text(f"`values: {{{value}: CHOICE}}` in the field {attribute.name}")
+    translation = escape_text(f"`values: {{{value}: CHOICE}}`")
+    advice = (
+        f"correct the value in the source. If it means an existing choice, add {translation} to the field's mapping"
+    )
     if attribute.enum:  # An extension cannot add to it.
-        return f"correct the source, or translate the value with {translation} of the mapping"
-    return f"correct the source, translate the value with {translation} of the mapping, or {context.sync.schema_advice}"
+        return advice
+    return f"{advice}. If it is new, {context.sync.schema_advice}"
 
 
 def check_collisions(
