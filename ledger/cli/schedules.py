@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
@@ -33,23 +33,12 @@ from ledger.core.text import format_count
 from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer
-from ledger.store.syncs import Concern, SyncState, SyncStatus
+from ledger.store.syncs import Concern, SyncStatus
 
 if TYPE_CHECKING:
     from typer._click import Command, Context
 
 COLUMNS = ("name", "state", "url", "branch", "schedule", "last_check", "last_change", "next_pass")
-STATE_LABELS: Mapping[SyncState, str] = {
-    "paused": "paused",
-    "failing": "failing",
-    "syncing": "syncing",
-    "waiting": "waiting for a decision",
-    "proposed": "waiting for a merge",
-    "problems": "has problems",
-    "rejected": "changes rejected",
-    "pending": "needs a sync",
-    "in_sync": "in sync",
-}
 NameArgument = Annotated[str, typer.Argument(metavar="NAME", help="The name of the sync.")]
 
 
@@ -211,10 +200,7 @@ def _require_schedule_or_ledger(settings: Settings) -> None:
 
 
 def _print_statuses(statuses: Sequence[SyncStatus]) -> None:
-    rows = []
-    for status in statuses:
-        row = {column: _format_value(getattr(status, column)) for column in COLUMNS}
-        rows.append(row | {"state": STATE_LABELS[status.state]})
+    rows = [{column: _format_value(getattr(status, column)) for column in COLUMNS} for status in statuses]
     columns = [column for column in COLUMNS if any(row[column] for row in rows)]
     destinations = {(status.url, status.branch) for status in statuses}
     if len(destinations) == 1 and statuses[0].url:

@@ -51,7 +51,7 @@ from producers.errors import InvalidRowError
 FILTER_ENTRY_POINT_GROUP = "apply_ledger.jinja_filters"
 ROW_VARIABLE = "row"
 UNAMBIGUOUS_ROW_VARIABLE = "_row"
-ROW_VARIABLES = (ROW_VARIABLE, UNAMBIGUOUS_ROW_VARIABLE)
+_ROW_VARIABLES = (ROW_VARIABLE, UNAMBIGUOUS_ROW_VARIABLE)
 _JINJA_WORDS = ("and", "else", "false", "if", "in", "is", "none", "not", "or", "self", "true")
 _OMIT = StrictUndefined(hint="'omit' must be the whole result of an expression, not a part of it")
 
@@ -300,7 +300,7 @@ def _compile_expression(expression: str) -> CompiledTransform:
         field="",
         template=_load_environment().from_string(tree),
         looks_into_row=_only_looks_into_row(tree),
-        columns=frozenset(path[0] for path in paths).difference(ROW_VARIABLES),
+        columns=frozenset(path[0] for path in paths).difference(_ROW_VARIABLES),
         dotted_paths=frozenset(".".join(path) for path in (*paths, *_list_nested_lookups(tree))),
         optional_paths=_list_optional_paths(tree),
     )
@@ -323,7 +323,7 @@ def apply_transforms(
         InvalidRowError: An expression failed for this row.
     """
     changed = dict(row)
-    whole_row = dict.fromkeys(ROW_VARIABLES, _WholeRow(changed))
+    whole_row = dict.fromkeys(_ROW_VARIABLES, _WholeRow(changed))
     unknown = set(row.unknown_columns) if isinstance(row, PartialRow) else set()
     unknown.update(".".join(path) for path in unknown_cells)
     for transform in transforms:
@@ -453,8 +453,8 @@ def computes_column_name(transform: TransformTable) -> bool:
     if ROW_VARIABLE not in transform.expression:  # As in most expressions, which saves the search.
         return False
     tree = _parse_expression(transform.expression)
-    uses = [name for name in tree.find_all(nodes.Name) if name.name in ROW_VARIABLES]
-    spelt = [path for path in _list_paths(tree) if len(path) == 2 and path[0] in ROW_VARIABLES]
+    uses = [name for name in tree.find_all(nodes.Name) if name.name in _ROW_VARIABLES]
+    spelt = [path for path in _list_paths(tree) if len(path) == 2 and path[0] in _ROW_VARIABLES]
     return len(uses) > len(spelt)
 
 
@@ -495,13 +495,13 @@ def find_transform_paths(transform: TransformTable) -> set[tuple[str, ...]]:
 def _find_paths(expression: str) -> frozenset[ColumnPath]:
     paths = set(_list_paths(_parse_expression(expression)))
     # Only the rows show whether ``row`` is a column, so both readings count.
-    paths |= {split_path(".".join(path[1:])) for path in paths if len(path) > 1 and path[0] in ROW_VARIABLES}
+    paths |= {split_path(".".join(path[1:])) for path in paths if len(path) > 1 and path[0] in _ROW_VARIABLES}
     return frozenset(paths - {()})
 
 
 def find_column_paths(transform: TransformTable) -> set[tuple[str, ...]]:
     """Return the paths of :func:`find_transform_paths` without the language's own names, such as ``_row``."""
-    reserved = {*ROW_VARIABLES, "omit"}
+    reserved = {*_ROW_VARIABLES, "omit"}
     return {path for path in find_transform_paths(transform) if path[0] not in reserved}
 
 
@@ -542,7 +542,7 @@ def _get_path(node: nodes.Node) -> tuple[str, ...]:
             return (*path, key) if path else ()
         case nodes.Call(
             node=nodes.Getattr(node=nodes.Name(name=name), attr="get"), args=[nodes.Const(value=str(key)), *_]
-        ) if name in ROW_VARIABLES:
+        ) if name in _ROW_VARIABLES:
             return (name, key)
         case nodes.Filter(name="map" | "join", node=nodes.Expr() as items):
             path = _get_path(items)  # ``tags | map(attribute='name')`` reads ``tags.name``.

@@ -52,6 +52,8 @@ _CABLE_TYPOS = {
     "duplicate label": {"Label": "trunk"},
     "cleared device": {"Device B": ""},
     "cleared port": {"Port B": ""},
+    "cleared devices": {"Device A": "", "Device B": ""},
+    "unknown end": {"Device B": "TBD", "Port B": "TBD"},
 }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import json
 import re
 import textwrap
@@ -154,8 +155,18 @@ def test_cables_without_a_key_get_a_label_from_the_extension(trial: Trial) -> No
 
 
 @pytest.fixture
-def library(cli: CommandLine) -> Iterator[CommandLine]:
-    with RunningSandbox(load_library(), token=TOKEN) as sandbox:
+def has_mandatory_ends() -> bool:
+    """In the schema library, a cable's ends are optional. In ``make sandbox``, they are mandatory."""
+    return False
+
+
+@pytest.fixture
+def library(cli: CommandLine, has_mandatory_ends: bool) -> Iterator[CommandLine]:
+    schema = copy.deepcopy(load_library())
+    (cable,) = [node for node in schema["nodes"] if node["kind"] == "DcimCable"]
+    (ends,) = [link for link in cable["relationships"] if link["name"] == "connected_endpoints"]
+    ends["optional"] = not has_mandatory_ends
+    with RunningSandbox(schema, token=TOKEN) as sandbox:
         yield replace(cli, sandbox=sandbox, branch="main")
 
 
@@ -211,6 +222,7 @@ def test_edits_of_a_sheet_keep_the_cables_that_they_should(library: CommandLine)
     assert read_cables(library) == {"7": patched["7"], "C2": patched["sw1:2 <-> sw2:1"]}
 
 
+@pytest.mark.parametrize("has_mandatory_ends", [False, True])
 def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: CommandLine) -> None:
     folder = library.folder / "inventory"
     folder.mkdir()
@@ -222,14 +234,15 @@ def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: C
     library.sync("--prune")
     first = read_cables(library)
 
-    for mistake in (",sw1,0,,0\n", ",sw1,0,TBD,0\n", ",sw1,0,sw2,\n"):
+    for mistake in (",sw1,0,,0\n", ",,0,,0\n", ",sw1,0,TBD,TBD\n", ",sw1,0,sw2,\n", ",sw1,0,sw2,99\n"):
         (folder / "cables.csv").write_text(HEADINGS + mistake + others)
         result = library.sync("--prune", "--continue-on-error")
         assert "cables row 2" in json.dumps(result)
         assert read_cables(library) == first
 
-    (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,,\n" + others)
-    library.sync("--prune")
+    # A mistake in another cable's row does not stop the delete.
+    (folder / "cables.csv").write_text(HEADINGS + ",sw1,0,,\n" + others.replace("8,sw1,1,sw2,1", "8,sw1,1,,1"))
+    library.sync("--prune", "--continue-on-error")
     assert read_cables(library).keys() == {"8", "9"}
 
 

@@ -11,9 +11,9 @@ from __future__ import annotations
 import asyncio
 import shlex
 from collections.abc import Callable, Collection, Sequence
-from contextlib import suppress
 from datetime import UTC, datetime
 
+import structlog
 from pydantic import SecretStr
 
 from consumers.writer.narrowing import narrow_rejected
@@ -47,6 +47,8 @@ from ledger.plan.read import PlanArtifact
 from ledger.plan.selectors import ObjectIndex
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget
+
+_log = structlog.get_logger(__name__)
 
 MAX_DECISION_REASON = 4096
 _MAX_REJECTED_TARGETS = 5000
@@ -160,18 +162,20 @@ async def reject_plan(
 
 
 async def _trigger_next_pass(ledger: Ledger, row: BindingRow, decided: Approval) -> None:
-    """Ask for a pass of the source whose request was decided, unless its sync is paused. Report nothing.
+    """Ask for a pass of the source whose request was decided, unless its sync is paused.
 
     The database starts no pass during a freeze, or while a run of the source is queued (``ledger.claim_pass``). The
     pass therefore plans after an approved run has ended. Failed writes keep backing off.
     """
     if decided.request.reverts is not None:  # A pass would make the reverted changes again.
         return
-    with suppress(ApplyLedgerError):  # The decision stands, and the next scheduled pass follows it up.
+    try:
         for name in await ledger.schedules.list_names(SyncTarget(decided.request.source, row.url, row.branch)):
             is_paused = any(status.paused for status in await ledger.syncs.list_all(name))
             if not is_paused:
                 await ledger.schedules.control(name, "trigger")
+    except ApplyLedgerError as exc:  # The decision stands, and the next scheduled pass follows it up.
+        _log.debug("pass not triggered", source=decided.request.source, error=exc.code)
 
 
 async def _select_unrelated_changes(ledger: Ledger, binding_id: int, approval: Approval) -> list[TargetId]:

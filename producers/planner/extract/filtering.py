@@ -55,7 +55,12 @@ class EntryFilters:
         return any(check.crosses_list for check in self._checks)
 
     def find_excluding(
-        self, columns: Mapping[str, Any], *, is_partial: bool = False, unknown: Container[ColumnPath] = ()
+        self,
+        columns: Mapping[str, Any],
+        *,
+        is_partial: bool = False,
+        unknown: Container[ColumnPath] = (),
+        may_be_empty: Container[ColumnPath] = (),
     ) -> FailedFilter | None:
         """Return the first filter that a row fails. If it ``is_partial``, the columns that it lacks are unknown.
 
@@ -66,7 +71,8 @@ class EntryFilters:
             Status has_value    The row fails, but its object stays.
             Status == Active    Nobody can tell, so the row is invalid.
 
-        In the last two cases, another filter can still exclude the row for certain.
+        In the last two cases, another filter can still exclude the row for certain. The filter ``is_not_empty`` is
+        ignored for the cells that ``may_be_empty``.
 
         Raises:
             InvalidRowError: An operation does not apply to the row's value, or an unknown value would decide.
@@ -74,6 +80,8 @@ class EntryFilters:
         undecided, lacking_value = None, None
         for check in self._checks:
             condition, path = check.condition, check.condition.path
+            if condition.operation == "is_not_empty" and path in may_be_empty:
+                continue
             is_blanked = condition.asks_if_empty and path in unknown
             try:
                 is_match = check.matches(blank_cells(columns, [path]) if is_blanked else columns)

@@ -48,7 +48,6 @@ from producers.config.paths import (
 from producers.config.secret_names import find_secret_key
 from producers.config.transforms import (
     ROW_VARIABLE,
-    ROW_VARIABLES,
     CompiledTransform,
     apply_transforms,
     omit_unknown_results,
@@ -71,9 +70,6 @@ from producers.planner.extract.references import (
 )
 from producers.planner.extract.rows import SourceRow, read_row_id
 from producers.sources.object_types import parse_type_name, parse_url_type
-
-_CELLS_PER_CABLE = 4
-"""A sheet names a device and a port for each of a cable's two ends."""
 
 
 class MappedRow(NamedTuple):
@@ -117,12 +113,11 @@ class RecordBuilder:
         if unknown.isdisjoint(entry.id_paths):  # Otherwise the next row with the serial TBD would pass for a rename.
             _set_row_id(row, record)
         try:
-            failed = self.filters.find_excluding(columns, is_partial=row.is_partial, unknown=unknown)
+            failed = self._find_excluding_filter(row, unknown)
             if failed is not None and row.has_only_key and failed.condition.path != (KEY_COLUMN,):
                 # Excluding a host that did not answer would drop its ports. A record without values matches nothing.
                 return MappedRow(record)
             if failed is not None:
-                self._refuse_half_filled_end(failed, columns, unknown)
                 self._extract_key(row, record)
                 return MappedRow(record, excluded_by=failed)
             # Transforms work on a copy, so other entries of this endpoint see the original row.
@@ -138,26 +133,49 @@ class RecordBuilder:
         present_fields = self._extract_fields(row, known, unknown, record)
         return MappedRow(record, None, transformed, present_fields)
 
-    def _refuse_half_filled_end(
-        self, failed: FailedFilter, columns: Mapping[str, Any], unknown: Set[ColumnPath]
-    ) -> None:
-        """Raise ``InvalidRowError`` if a cable's row would be excluded because only one cell of an end is blank.
+    def _find_excluding_filter(self, row: SourceRow, unknown: Set[ColumnPath]) -> FailedFilter | None:
+        """Return the filter that excludes a row. A filter for unused ports does not exclude an incomplete cable.
 
-        A patch list often includes unused ports, which the filter ``Device B is_not_empty`` leaves out. If such a row
-        still has its ``Port B``, the device was probably cleared by mistake. Excluding the row would delete the cable.
+        A patch list often includes unused ports, which the filter ``Device B is_not_empty`` leaves out::
+
+            Device A  Port A  Device B  Port B
+            sw1       eth0                        An unused port, which is excluded.
+            sw1       eth1              eth9      A cable whose device was probably cleared by mistake.
+            sw1       eth2    TBD       TBD       A cable whose far end is unknown.
+
+        Excluding the last two rows would delete their cables. They go on to become problems, as in any other sheet.
         """
-        if failed.condition.operation != "is_not_empty":
-            return
+        failed = self.filters.find_excluding(row.columns, is_partial=row.is_partial, unknown=unknown)
+        if failed is None or failed.condition.operation != "is_not_empty":
+            return failed
         for name in self._cable_ends:
-            input_paths = self._entry.get_field(name).input_paths
-            paths = [path for path in input_paths if path[0] not in ROW_VARIABLES]  # ``row['Port B']`` is listed twice.
-            blank_paths = [path for path in paths if path in unknown or is_blank(find_value(columns, path, None))]
-            if len(paths) == _CELLS_PER_CABLE and blank_paths == [failed.condition.path]:
-                column = escape_text(".".join(failed.condition.path))
-                raise InvalidRowError(
-                    f"The row names a port at both ends of the cable, but {column} has no value.",
-                    next_action=f"fill in {column}, or clear both cells of that end if the cable is gone",
+            ends = self._entry.get_field(name)
+            if failed.condition.path not in ends.input_paths:
+                continue
+            if failed.keeps_object or self._lacks_only_part_of_an_end(ends, row.columns):
+                return self.filters.find_excluding(
+                    row.columns, is_partial=row.is_partial, unknown=unknown, may_be_empty=ends.input_paths
                 )
+        return failed
+
+    def _lacks_only_part_of_an_end(self, ends: FieldMapping, columns: Mapping[str, Any]) -> bool:
+        """Return whether a row gives ends such as ``["sw1__eth1", "__eth9"]``, and no end that is entirely blank."""
+        blanks = {path[0]: "" for path in ends.input_paths if len(path) == 1 and columns.get(path[0]) is None}
+        try:
+            transformed = apply_transforms(tuple(select_transforms(self._entry, [ends])), {**columns, **blanks})
+        except InvalidRowError:
+            return False
+        names = find_value(transformed, ends.path)
+        if not isinstance(names, list):
+            return False
+
+        has_blank_part = False
+        for name in names:
+            parts = name.split("__") if isinstance(name, str) else []
+            if not any(parts):
+                return False
+            has_blank_part |= not all(parts)
+        return has_blank_part
 
     def _require_one_meaning_of_row(self, row: SourceRow) -> None:
         """Refuse the plan if ``row`` means a column in some rows, such as a rack's row, and the whole row in others."""

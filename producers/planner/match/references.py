@@ -191,7 +191,8 @@ class _Resolver:
     def resolve_peers(self, record: SourceRecord) -> tuple[dict[str, tuple[ObjectRef, ...]], list[ExcludedPeer]]:
         """Return the distinct, sorted peers of each relationship, and the excluded ones. Record each bad reference.
 
-        An optional list keeps its valid peers. Any other relationship is skipped if it has a bad reference.
+        An optional list keeps its valid peers. So do the ends of a cable, which tell which existing cable a skipped row
+        may describe. Any other relationship is skipped if it has a bad reference.
         """
         peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds
         peers, excluded = {}, []
@@ -209,9 +210,12 @@ class _Resolver:
             refs = [ref for ref in results if ref is not None]
             is_complete = len(refs) == len(results)
             # With no peer left, the field must be omitted: an empty tuple would remove the existing links.
-            if is_complete or (refs and self._context.can_drop_link(record.kind, field.name)):
+            if is_complete or (refs and self._keeps_valid_peers(record.kind, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
         return peers, excluded
+
+    def _keeps_valid_peers(self, kind: str, name: str) -> bool:
+        return self._context.can_drop_link(kind, name) or Composition(self._context.schema).has_cable_ends(kind, name)
 
     def _find_excluded(self, link: _Link) -> ExcludedPeer | None:
         exclusions = self._context.sync.exclusions

@@ -110,27 +110,37 @@ def _find_cables_on_named_ports(context: PlanningContext, matches: Matches, prob
     """Return the cables without a row that occupy a port which a faulty row of a cable names.
 
     A typo in a label, or in an end that the cable is named after, changes the key of the row. The row may still
-    describe the cable on its ports. A row with an id needs no such guess.
+    describe the cable on its ports, or any cable if none of its ports exists. A row with an id needs no such guess.
     """
     has_cable_ends = cache(Composition(context.schema).has_cable_ends)
     port_ids: set[str] = set()
-    for row in matches.rows:
-        if not problems.is_skipped(row.record) or problems.find_disposition(row.record) != "problem":
-            continue
-        if context.sync.track_renames and row.record.row_id is not None:
-            continue
-        for name, ports in row.peers.items():
-            if has_cable_ends(row.kind, name):
-                port_ids.update(matches.get_ids(ports))
-    if not port_ids:
+    doubted_kinds: set[str] = set()
+    for row in _list_faulty_rows_without_ids(context, matches, problems):
+        for field in row.record.entry.fields:
+            if field.relationship is None or not has_cable_ends(row.kind, field.name):
+                continue
+            port_ids.update(matches.get_ids(row.peers.get(field.name, ())))
+            if field.name not in row.peers and matches.get_node(row) is None:
+                doubted_kinds.add(row.kind)
+    if not port_ids and not doubted_kinds:
         return set()
 
-    cable_ids = set()
+    cable_ids = {node.id for node in matches.unmatched if node.kind in doubted_kinds}
     for node in matches.unmatched:
         for name, port in node.iter_links():
             if port.id in port_ids and has_cable_ends(node.kind, name):
                 cable_ids.add(node.id)
     return cable_ids
+
+
+def _list_faulty_rows_without_ids(context: PlanningContext, matches: Matches, problems: Problems) -> list[Row]:
+    rows = []
+    for row in matches.rows:
+        is_faulty = problems.is_skipped(row.record) and problems.find_disposition(row.record) == "problem"
+        has_id = context.sync.track_renames and row.record.row_id is not None
+        if is_faulty and not has_id:
+            rows.append(row)
+    return rows
 
 
 def _include_unmatched_parts(context: PlanningContext, matches: Matches, node_ids: Set[str]) -> set[str]:

@@ -313,7 +313,7 @@ def _diagnose_cycle(
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a link"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
-                next_action="give one of the objects a temporary value in Infrahub, and plan again",
+                next_action="give one of the objects a temporary value in the source or in Infrahub, and sync again",
             )
             yield _CircularDependency(draft, error, "swap")
 

@@ -268,7 +268,10 @@ def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
     advice = "correct this row, or remove the other link first"
     if not end.peer_maps_end and len(end.additions) == 1:
         advice = f"{advice}. To let the sync move such links, map the {name} of the linked object instead"
-    cable_advice = "correct the port, or remove the other cable from its source or from Infrahub"
+    cable_advice = (
+        "correct the port, or remove the other cable from its source or from Infrahub. "
+        "If you have already removed its row, correct the other problems of the cables first"
+    )
     first, second = sorted(end.final_holders)[:2]
     for addition in end.additions.values():
         other = reporter.describe(second if addition.object_id == first else first)

@@ -150,7 +150,7 @@ class _Collector:
         self._report_failure(row, target, run, state, _identify_failure(event, run))
 
     def _may_be_replanned(self, run: Run, target: SyncTarget) -> bool:
-        """Return whether a pass has committed a run, or has followed it. ``ledger.assess_sync`` has the same rule."""
+        """Return whether a pass has committed a run, or has followed it, as ``ledger.assess_sync`` does."""
         if (run.committer.name, run.committer.proof) == (SCHEDULER.name, SCHEDULER.proof):
             return True
         sync = self.syncs.get(target)
