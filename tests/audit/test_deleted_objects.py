@@ -292,7 +292,7 @@ async def test_terminal_gets_the_latest_changes_and_a_pipe_all(scene: Scene, com
     command.monkeypatch.setenv("COLUMNS", "200")
     command.monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     latest = await command.run("history", *branch)
-    assert (latest.count("delete"), "create" in latest) == (2, False)
+    assert (latest.count("delete"), latest.count("unlink"), "create" in latest) == (1, 1, False)
     own, _, components = (await command.run("history", "sw1", *branch)).partition("2 components of sw1")
     assert (own.index("delete") < own.index("create"), "create" in components) == (True, False)
 
