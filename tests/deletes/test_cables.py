@@ -398,7 +398,7 @@ def test_link_that_another_source_claims_keeps_the_cable(site: Site, way: str, c
     site.sync(way, CABLES)
     site.claim_link()
     output = site.sync(way, WITHOUT_A, code=code)
-    assert "according to other, refers to DcimCable 'a'" in " ".join(output.split())
+    assert "according to source 'other', still links to it" in " ".join(output.split())
     assert site.read_cables() == CABLES
 
 

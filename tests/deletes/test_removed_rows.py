@@ -74,7 +74,7 @@ async def test_pruning_sync_names_a_switch_that_only_another_source_may_prune(sh
 
     await sheets.sync(KEEP, "spares")
     [warning] = (await sheets.sync()).plan.warnings
-    assert "'sw4' stays, because spares was the last source" in warning
+    assert "'sw4' stays, because source 'spares' was the last" in warning
 
     await sheets.sync(PRUNE, "spares")
     assert "sw4" not in sheets.names

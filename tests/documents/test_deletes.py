@@ -50,8 +50,8 @@ async def test_references_and_other_sources_block_deletes(lab: DocumentLab) -> N
         await lab.refuse(destroy("Site"), create("Site", "s"), racks, reconcile("Tag"), reconcile("Role"))
     )
     assert site.startswith("lab.ndjson:1, operation 1: LabSite 's' cannot be deleted")
-    assert "(plan reference #r) refers to" in site
-    assert "LabHost 'a' refers to" in tag
+    assert "(plan reference #r) still links to" in site
+    assert "LabHost 'a' still links to" in tag
     assert "still used by source 'other'" in role
 
 
@@ -59,7 +59,7 @@ async def test_entry_cannot_refer_to_a_deleted_object(lab: DocumentLab) -> None:
     lab.pipeline.add("LabSite", name="s")
     host = upsert("Host", a={"site": "s"})
     assert "is destroyed" in (await lab.refuse(host, destroy("Site")))[0]
-    assert "(plan reference #a) refers to" in (await lab.refuse(host, reconcile("Site")))[0]
+    assert "(plan reference #a) still links to" in (await lab.refuse(host, reconcile("Site")))[0]
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from ledger.core.text import format_sources
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.composition import Composition
 from ledger.infrahub.nodes import PeerPointer
@@ -35,7 +36,7 @@ def omit_cable_ends(context: PlanningContext, matches: Matches, graph: DeleteGra
             continue
         if others := _list_other_linking_sources(context, port_end):
             # The message of the blocked delete must name them, because nothing in this source can remove the link.
-            graph.labels[link.peer.id] = f"{graph.get_label(link.peer.id)}, according to {' and '.join(others)},"
+            graph.labels[link.peer.id] = f"{graph.get_label(link.peer.id)}, according to {format_sources(*others)},"
         else:
             graph.remove_links([link])
 
