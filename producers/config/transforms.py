@@ -342,8 +342,8 @@ def apply_transforms(
             raise InvalidRowError(str(exc), next_action="correct the row in the source, or filter it out") from exc
         except NotANumberError as exc:
             raise InvalidRowError(
-                f"The transform of {transform.field!r} needs a number, but the row has another value.",
-                next_action="correct the value in the source, or give the conversion a default, as in int(0)",
+                f"The transform of {transform.field!r} needs a number, but a cell of this row is not one.",
+                next_action="correct the cell, or set a default in the mapping, as in int(0)",
             ) from exc
         except NullInTextError as exc:
             is_nameless = any(changed.get(column) is None for column in transform.qualified_columns)

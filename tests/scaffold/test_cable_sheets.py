@@ -165,7 +165,8 @@ def library(cli: CommandLine, has_mandatory_ends: bool) -> Iterator[CommandLine]
     schema = copy.deepcopy(load_library())
     (cable,) = [node for node in schema["nodes"] if node["kind"] == "DcimCable"]
     (ends,) = [link for link in cable["relationships"] if link["name"] == "connected_endpoints"]
-    ends["optional"] = not has_mandatory_ends
+    if has_mandatory_ends:
+        ends |= {"optional": False, "min_count": 2}
     with RunningSandbox(schema, token=TOKEN) as sandbox:
         yield replace(cli, sandbox=sandbox, branch="main")
 
@@ -238,6 +239,7 @@ def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: C
         (folder / "cables.csv").write_text(HEADINGS + mistake + others)
         result = library.sync("--prune", "--continue-on-error")
         assert "cables row 2" in json.dumps(result)
+        assert "at least" not in json.dumps(result)  # The end that is left is no second problem.
         assert read_cables(library) == first
 
     # A mistake in another cable's row does not stop the delete.

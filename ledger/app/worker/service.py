@@ -127,7 +127,7 @@ async def _build_writers(context: Context) -> list[Component]:
     for destination in context.settings.destination:
         await check_new_address(context, destination)
         writers.append(create_writer(context, dsns.writer, destination, WriterHooks()))
-        context.reporter.info(f"Serving {destination.binding}")
+        context.reporter.info(f"Applying changes to Infrahub at {destination.binding}")
     worker = Worker(dsns.writer, writers)
 
     async def run_worker(stop: asyncio.Event) -> None:

@@ -312,7 +312,7 @@ class _Delay(NamedTuple):
 _IN_GRACE = _Delay("waits for a grace period", "left_alone")
 _SCHEDULED = _Delay("waits for a scheduled sync, or for a sync with --prune", "left_alone")
 _BLOCKED = _Delay("has a problem", "problem")
-_IN_DOUBT = _Delay("waits until somebody decides whether the source has reassigned an id", "held")
+_IN_DOUBT = _Delay("waits for a decision on a doubtful rename", "held")
 
 
 class _DelayFinder:

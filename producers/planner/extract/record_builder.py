@@ -253,7 +253,7 @@ class RecordBuilder:
         elif path in mapped.paths:
             advice = f"write the real value. If {marker} is the real value, list it in the field's values option"
         else:  # The values option does not reach the input of a transform.
-            advice = f"write the real value. If {marker} is the real value, remove it from the setting na_values"
+            advice = f"write the real value. If {marker} is the real value, remove it from na_values in the mapping"
         message = f"{column} is {marker}, which counts as unknown, but the row's key depends on it."
         return InvalidRowError(message, next_action=advice)
 

@@ -84,18 +84,17 @@ def resolve_references(context: PlanningContext, records: Sequence[SourceRecord]
     links = LinkPool()
     rows, unidentified = [], []
     for record in ordinary:
-        peers, excluded = resolver.resolve_peers(record)  # Also without an identity, to report all errors (G11).
+        resolved = resolver.resolve_peers(record)  # Also without an identity, to report all errors (G11).
         ref = index.get_ref(record)
         if ref is None:
             check_unidentified_values(context, record, problems)
             unidentified.append(record)
         else:
-            rows.append(_build_row(record, ref, links.share(peers), excluded))
+            rows.append(_build_row(record, ref, resolved, links))
     enriching_rows = []
     for record, node in enrichment.nodes.items():
         by_id = ObjectRef.build(node.kind, {NODE_ID: node.id})  # Its name depends on what the ordinary rows rename.
-        peers, excluded = resolver.resolve_peers(record)
-        enriching_rows.append(_build_row(record, by_id, links.share(peers), excluded))
+        enriching_rows.append(_build_row(record, by_id, resolver.resolve_peers(record), links))
 
     warnings = [
         f"The source refers to {text!r}, which has been renamed to {node.short_label}. Update the name in the source."
@@ -138,13 +137,29 @@ def _add_error(
         problems.add_error(record, error, subject)
 
 
-def _build_row(
-    record: SourceRecord, ref: ObjectRef, peers: Mapping[str, tuple[ObjectRef, ...]], excluded: Sequence[ExcludedPeer]
-) -> Row:
-    unresolved = record.references.keys() - peers.keys()
-    invalid_fields = record.invalid_fields.union(unresolved) if unresolved else record.invalid_fields
+class _ResolvedPeers(NamedTuple):
+    """The links of one record.
+
+    Attributes:
+        peers: The distinct, sorted peers of each relationship.
+        excluded: The references to rows that a filter excludes.
+        unresolved: The relationships that cannot be written, because of a bad reference.
+    """
+
+    peers: dict[str, tuple[ObjectRef, ...]]
+    excluded: list[ExcludedPeer]
+    unresolved: set[str]
+
+
+def _build_row(record: SourceRecord, ref: ObjectRef, resolved: _ResolvedPeers, links: LinkPool) -> Row:
+    invalid_fields = record.invalid_fields.union(resolved.unresolved) if resolved.unresolved else record.invalid_fields
     return Row(
-        record, ref=ref, source_ref=ref, peers=peers, invalid_fields=invalid_fields, excluded_peers=tuple(excluded)
+        record,
+        ref=ref,
+        source_ref=ref,
+        peers=links.share(resolved.peers),
+        invalid_fields=invalid_fields,
+        excluded_peers=tuple(resolved.excluded),
     )
 
 
@@ -188,14 +203,13 @@ class _Resolver:
         }
         self._problems = problems
 
-    def resolve_peers(self, record: SourceRecord) -> tuple[dict[str, tuple[ObjectRef, ...]], list[ExcludedPeer]]:
-        """Return the distinct, sorted peers of each relationship, and the excluded ones. Record each bad reference.
+    def resolve_peers(self, record: SourceRecord) -> _ResolvedPeers:
+        """Return the peers of a record, and record each bad reference.
 
-        An optional list keeps its valid peers. So do the ends of a cable, which tell which existing cable a skipped row
-        may describe. Any other relationship is skipped if it has a bad reference.
+        An optional list keeps its valid peers. Any other relationship is skipped if it has a bad reference.
         """
         peer_kinds = self._context.mapping.kinds[record.kind].peer_kinds
-        peers, excluded = {}, []
+        peers, excluded, unresolved = {}, [], set()
         for field in record.entry.fields:
             references = record.references.get(field.name)
             if references is None:
@@ -210,12 +224,13 @@ class _Resolver:
             refs = [ref for ref in results if ref is not None]
             is_complete = len(refs) == len(results)
             # With no peer left, the field must be omitted: an empty tuple would remove the existing links.
-            if is_complete or (refs and self._keeps_valid_peers(record.kind, field.name)):
+            is_usable = is_complete or (refs and self._context.can_drop_link(record.kind, field.name))
+            if not is_usable:
+                unresolved.add(field.name)
+            # The valid end of a skipped cable still tells which existing cable the row may describe.
+            if is_usable or (refs and Composition(self._context.schema).has_cable_ends(record.kind, field.name)):
                 peers[field.name] = tuple(sorted(set(refs)) if len(refs) > 1 else refs)
-        return peers, excluded
-
-    def _keeps_valid_peers(self, kind: str, name: str) -> bool:
-        return self._context.can_drop_link(kind, name) or Composition(self._context.schema).has_cable_ends(kind, name)
+        return _ResolvedPeers(peers, excluded, unresolved)
 
     def _find_excluded(self, link: _Link) -> ExcludedPeer | None:
         exclusions = self._context.sync.exclusions
@@ -366,7 +381,7 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
     if has_blank_part and Composition(context.schema).has_cable_ends(link.record.kind, field.name):
         return _Diagnosis(
             cause="has an unknown name",
-            detail=", which is incomplete",
+            detail=", which lacks the name of the device or of the port",
             advice="fill in the device and the port of that end, or remove the row if the cable is gone",
         )
     if isinstance(reference, UniqueId):

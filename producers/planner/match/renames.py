@@ -203,10 +203,10 @@ def _hold_reassigned_ids(
         elif rename.node.id in missed and _has_new_key(context, rename):
             sign = f"the id of a removed {kind} row is back with a different key, so the source may be reusing ids"
         elif rename.node.id in undecided:
-            sign = f"an earlier sync suspected that the source has reassigned the ids of these {kind} objects"
+            sign = f"an earlier sync suspected that the source has given these {kind} objects other ids"
         else:
             continue
-        advice = "approve if the renames are real; if you reject them, each row updates the object that has its key"
+        advice = "approve if the objects were really renamed, and reject if only their ids have changed"
         hold = Hold(cause="reassigned_ids", reason=f"{sign} ({advice})")
         writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):

@@ -174,7 +174,7 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {}
     for record, node in former_nodes.items():
-        by_position[record.position] = f"{record.label} still updates the object that is now {node.short_label}"
+        by_position[record.position] = f"{record.label} is applied to {node.short_label}"
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
@@ -182,8 +182,7 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
         examples.append(f"and {omitted:,} more")
     warning = (
         f"The source has {format_count(len(by_position), 'outdated row')} with the old name of a renamed object: "
-        f"{'; '.join(examples)}. Update the name in the source. If the row means the object that has this name now, "
-        "update the row's values instead."
+        f"{'; '.join(examples)}. Update the name or the values in the source."
     )
     return [warning]
 
@@ -310,7 +309,7 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         kind, former_id = draft.row.kind, origins.get(draft.desired.id)
         if former_id is None:
             continue
-        reason = f"rows of {kind} now match different objects by name, and would copy old values to those objects"
+        reason = f"the names in some {kind} rows now belong to other objects, so the sync would copy old values to them"
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
         if matches.get_row(former_id) is None:  # Until the move, the former node's claim must remember the row.

@@ -100,7 +100,7 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
     for conflict in item.conflicts:
         if conflict.is_lost:
             field = f"{conflict.field} of a linked object" if conflict.peer else conflict.field
-            reasons.append(f"{field} is owned by {conflict.owner}")
+            reasons.append(f"{field} is owned by source '{conflict.owner}'")
     return "; ".join(dict.fromkeys(reasons)) or None
 
 

@@ -27,8 +27,10 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        advice = "check that the missing objects are really gone from the source"
-        hold = Hold(cause="source_changed", reason=f"{changed_settings} ({advice})")
+        advice = "check that they are really gone"
+        hold = Hold(
+            cause="source_changed", reason=f"objects are missing from the source, and {changed_settings} ({advice})"
+        )
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:
             is_removal = change.cascade or change.starts_grace_period

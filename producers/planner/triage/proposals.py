@@ -85,10 +85,12 @@ class ProposalQueue:
         reasons = {}
         for run in self._deferred:
             for change in run.changes:
-                reasons[change.target] = f"it is approved in run {run.run_id}"
+                reasons[change.target] = f"its change is approved in run {run.run_id}, which will apply it"
         if proposal := self._proposal_ahead:
             for change in self._context.ledger.decisions.proposed:
-                reasons[change.target] = f"it has a change in the open Proposed Change of run {proposal.run_id}"
+                reasons[change.target] = (
+                    f"an earlier change to it waits in the open Proposed Change of run {proposal.run_id}"
+                )
         return reasons
 
     def skip_unready(self, content: PlanContent) -> QueueReport:
