@@ -433,8 +433,7 @@ async def test_row_that_fits_two_nodes_is_skipped_with_its_dependents(lab: Lab) 
     assert count_changes(run) == {"skip": 2}
     assert "whose rename is not applied" in str(review(run)["resources"])
     (problem,) = run.findings
-    assert lab.find("x").id in problem.message
-    assert lab.find("y").id in problem.message
+    assert "'x' cannot be renamed, because LabHost 'y' already exists" in problem.message
 
 
 @pytest.mark.slow

@@ -109,7 +109,7 @@ def test_review_shows_conflicts(cli: CommandLine) -> None:
     planning = cli.run(*PLAN)
     second = cli.plan()
     short, detail = cli.run("show", second["run"]), cli.run("show", second["run"], "--detail")
-    conflict = """tags owns description of BuiltinTag 'a' with "ours", but others has "theirs"."""
+    conflict = """BuiltinTag 'a': the owner, 'tags', has "ours", but 'others' has "theirs"."""
     for output in (planning, short, detail):
         assert conflict in " ".join(output.stdout.split())
     assert (second["conflicts"], second["counts"]["remove"]) == ({"open": 1}, 0)
