@@ -77,7 +77,7 @@ def test_blank_in_a_mandatory_field_makes_up_nothing_and_replaces_nothing(trial:
     sandbox.store.create("AcmeDevice", {"name": "sw2", "site": oslo, "owner": "Kim"})
     output = init(trial, "name,site,owner\nsw1,AMS,Ada\nsw2, ,\nsw3,,Ada\n", "--create")
 
-    assert "\"site\" of AcmeDevice 'sw3'" in output
+    assert "'sw3' has no site" in output
     assert "unassigned" not in trial.read()
     (trial.folder / "devices.csv").write_text("name,site,owner\nsw2, ,\n")
     assert not trial.plan()
