@@ -105,7 +105,7 @@ def _explain_unpruned(context: PlanningContext, node: NodeRecord) -> _Explanatio
         return _Explanation(node, _describe_other_users(context, node), remedy)
 
     last_claimant = context.claims.get_last_claimant(node.id)
-    if last_claimant not in (None, context.source):
+    if last_claimant is not None and last_claimant != context.source:
         remedy = "To retire such an object, prune the source that had it last, or delete it in Infrahub."
         return _Explanation(node, f"{format_sources(last_claimant)} was the last to have it", remedy)
 
