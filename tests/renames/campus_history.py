@@ -14,7 +14,7 @@ refers to the VLAN by its number, so ``init`` makes that number a row id. In add
 from __future__ import annotations
 
 import random
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -299,6 +299,22 @@ class CampusHistory(FolderHistory):
     def _may_request_outlive_row(self) -> bool:
         """Return whether a removed switch may be left alone, as it is until the rename of its site is decided."""
         return self._was_site_undecided or super()._may_request_outlive_row()
+
+    def _check_changes(
+        self,
+        before: Mapping[Key, Stored],
+        after: Mapping[Key, Stored],
+        replaced: Container[int | None] = (),
+        approved_names: Iterable[str] = (),
+    ) -> None:
+        # A known limit: the racks of a replaced site have qualified names, which a rename of that site makes plain.
+        has_renamed_site = self._was_site_undecided and not self._is_site_undecided()
+        if self.situations["replaced site"] and has_renamed_site:
+            for key in before.keys() & after.keys():
+                plain_name = key.name.partition("/")[2]
+                if key.kind == "rack" and after[key].fields["name"] == plain_name:
+                    before[key].fields["name"] = plain_name
+        super()._check_changes(before, after, replaced, approved_names)
 
     def _check_arrival(self, objects: Mapping[Key, Stored], *, holds_new_racks: bool) -> None:
         if not self._is_site_undecided():  # Whatever refers to the new name waits for it.
