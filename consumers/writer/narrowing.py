@@ -156,7 +156,7 @@ def _select_holds(
     planner_holds = [hold for hold in request.holds if hold.cause != "approval_rule" and hold.cause in causes]
     if not request.needs_approver:
         return planner_holds or request.holds  # It goes on waiting even if only the changes that left were held.
-    inherited = approval.pass_on_hold(f"its changes were waiting for an approver in run {approval.run_id}")
+    inherited = approval.pass_on_hold(f"it is the rest of run {approval.run_id}, which needed an approver")
     return (rule_holds or [inherited]) + planner_holds
 
 

@@ -152,6 +152,14 @@ def format_sources(*names: str) -> str:
     return f"{noun} {' and '.join(quoted)}"
 
 
+def join_reasons(reasons: Iterable[str]) -> str:
+    """Join clauses as separate sentences. The result is a clause again: it starts as given, and has no full stop."""
+    text = ""
+    for reason in reasons:
+        text += f". {reason[:1].upper()}{reason[1:]}" if text else reason
+    return text
+
+
 def format_rate(per_second: float) -> str:
     """Format a rate, with decimals only if it is low."""
     return f"{per_second:,.0f}" if per_second >= 10 else f"{round(per_second, 2):.2g}"

@@ -221,14 +221,10 @@ class Approval(BaseModel):
 
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
-        who = (
-            f'{self.decision.principal}, who wrote "{shorten_text(self.decision.reason)}"'
-            if self.decision
-            else "nobody"
-        )
-        return (
-            f"rejected by {who}. To have it planned again, run `apply-ledger approve {self.run_id} --reason TEXT --yes`"
-        )
+        decision = self.decision
+        who = f'{decision.principal.name} ("{shorten_text(decision.reason)}")' if decision else "nobody"
+        command = f"apply-ledger approve {self.run_id} --reason TEXT --yes"
+        return f"rejected by {who}. To undo the rejection, run `{command}`"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this request is untried and has the same changes, so that no new request is needed."""

@@ -125,8 +125,8 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
         names = [format_object(item.kind, item.identity, secrets=secrets) for item in items[:_MAX_NAMED_OBJECTS]]
         if len(items) > len(names):
             names.append(f"and {len(items) - len(names):,} more")
-        subject = "parts of objects" if is_part else "objects"
-        clauses.append(f"it deletes {subject} that {keeper} kept in run {run_id} ({', '.join(names)})")
+        kept = "part of what" if is_part else "which"
+        clauses.append(f"it deletes {', '.join(names)}, {kept} {keeper} kept in run {run_id}")
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
     return Hold(cause="approval_rule", reason=" and ".join(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
 

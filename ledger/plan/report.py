@@ -79,9 +79,11 @@ class Problem(Finding):
             more = f" and {omitted:,} more" if omitted else ""
             sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
         if self.held_back:
-            sentences.append(f"This also keeps {format_count(self.held_back, 'other object')} from being synced.")
+            dependents = format_count(self.held_back, "dependent object")
+            sentences.append(f"{dependents} cannot be synced either.")
         if self.unlinked:
-            sentences.append(f"This keeps a link of {format_count(self.unlinked, 'object')} from being synced.")
+            verb = "is" if self.unlinked == 1 else "are"
+            sentences.append(f"{format_count(self.unlinked, 'object')} {verb} synced without the affected link.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

@@ -40,6 +40,11 @@ def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[H
     return list(groups.values())
 
 
+def list_advice(holds: Iterable[Hold]) -> list[str]:
+    """Return the distinct advice of some holds, as complete sentences."""
+    return list(dict.fromkeys(hold.advice for hold in holds if hold.advice is not None))
+
+
 def list_causes(resource: Resource) -> list[tuple[HoldCause, bool]]:
     """Return each cause that holds a change, and whether its object stays. Together they make a hold's label."""
     loss = resource.change.loss if resource.change else None

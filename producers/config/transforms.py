@@ -367,7 +367,7 @@ def _build_null_error(transform: CompiledTransform, row: Mapping[str, Any]) -> I
 
 
 def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: Exception) -> InvalidRowError:
-    """Return the error for an expression that has raised an exception. A null input is the usual cause."""
+    """Return the error for an expression that has raised an exception. A blank input is the usual cause."""
     nulls = _describe_null_inputs(transform, row)
     if not nulls:
         return InvalidRowError(
@@ -382,9 +382,9 @@ def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: 
 
 
 def _describe_null_inputs(transform: CompiledTransform, row: Mapping[str, Any]) -> str:
-    """Return a text such as "no rack and no role", or an empty text if no input is null."""
+    """Return a text such as "no rack and no role", or an empty text if no input is blank."""
     paths = sorted(transform.columns | transform.dotted_paths)
-    return " and ".join(f"no {escape_text(path)}" for path in paths if find_value(row, split_path(path)) is None)
+    return " and ".join(f"no {escape_text(path)}" for path in paths if is_blank(find_value(row, split_path(path))))
 
 
 def omit_unknown_results(

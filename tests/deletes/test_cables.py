@@ -278,7 +278,7 @@ def test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked(
 
     for n in renamed:
         site.cli.sandbox.store.update(site.find(f"sw{n}"), {"name": names[n]}, branch=site.cli.branch)
-    assert "which has the same ports" in sync(code=7)
+    assert "has the same ports as" in sync(code=7)
     assert site.read_cables() == before
 
     label = f"core1-{names[2]}"

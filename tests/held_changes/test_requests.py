@@ -155,7 +155,7 @@ async def test_change_that_waits_in_the_oldest_request_still_says_why_its_link_i
     team.write("ax", a=NEW | {"parent": "nowhere"})
     result = await team.site.app.sync("config.yml", PlanOptions(continue_on_error=True, only=("a", "x")))
     reasons = {item.term: item.reason for item in result.plan.selected}
-    assert reasons["a"].startswith(f"it waits in run {oldest}; a link is not set: ")
+    assert f"waits in run {oldest}. A link is not set" in reasons["a"]
 
 
 async def test_postponed_changes_count_towards_a_later_bulk_change(team: ApprovalTeam) -> None:
@@ -277,7 +277,8 @@ async def test_request_whose_deletes_are_withdrawn_says_why_it_still_waits(team:
     await team.start("abcde")
     await team.request("abc", a=NEW)
     result = await team.sync("abcde", a=NEW)
-    assert [hold.reason for hold in result.plan.holds] == ["it has changes that were already waiting for an approver"]
+    (hold,) = result.plan.holds
+    assert "from an earlier request" in hold.reason
 
 
 async def test_guard_adds_up_a_loss_in_slices(team: ApprovalTeam) -> None:

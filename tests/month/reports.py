@@ -33,7 +33,7 @@ _WAITING_REASONS = (
     "the next Proposed Change",
     "the open Proposed Change",
     "must be merged first",
-    "is approved in run",
+    "will be applied by run",
 )
 """How a plan says that a change waits for a proposal. That counts only while one is open."""
 _LINKED_KINDS = {SENSOR: (RACK, CABINET, SITE)}
@@ -285,7 +285,7 @@ class Explanations:
             return line.disposition == "problem" and any(problem.key == line.problem for problem in self._problems)
         if self._proposed and any(words in line.reason for words in _WAITING_REASONS):
             return True
-        if any(f"supplies it in the open Proposed Change of run {run_id}" in line.reason for run_id in self._open_runs):
+        if any(f"the object in the open Proposed Change of run {run_id}" in line.reason for run_id in self._open_runs):
             return True
         name = format_object(line.kind, line.identity)
         if any(name in problem.examples or _counts_without_naming(problem, line) for problem in self._problems):

@@ -72,7 +72,7 @@ async def test_conflict_follows_node_across_identifiers(lab: Lab) -> None:
 async def test_conflict_can_refuse_plan_or_be_forced_without_showing_secrets(lab: Lab) -> None:
     await lab.sync("a", host(community="hunter1"))
     await lab.sync("b", host(community="hunter2"))
-    with pytest.raises(PlanRefusedError, match=r"community of LabHost .*the owner, 'a',") as refusal:
+    with pytest.raises(PlanRefusedError, match=r"community of LabHost .*'a' owns the field") as refusal:
         await lab.plan("b", host(community="hunter2"), on_conflict="fail")
     run = await lab.sync("b", host(community="hunter2"), on_conflict="fail", force_conflicts=True)
     assert (await lab.get_state("h")).owners == {"name": "a", "community": "b"}

@@ -45,7 +45,7 @@ async def test_create_is_held_if_it_differs_from_another_source_only_in_case_or_
     assert run.held is not None
     (hold,) = list(run.held.manifest.holds or [])
     assert hold.cause == "similar_key"
-    assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a', which comes from netbox")
+    assert hold.reason.startswith("the new LabHost 'A' looks like LabHost 'a', which comes from source 'netbox'")
     assert "and 2 more" in hold.reason
     assert "set update_only" in hold.reason
 
@@ -82,7 +82,7 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
     for source in ("netbox", "cmdb", "noc"):
         await lab.sync(source, shared)
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
-    assert "5 objects that source 'netbox' no longer has: LabHost 'z' stays" in warning
+    assert "5 objects that source 'netbox' no longer has. LabHost 'z' stays" in warning
     assert warning.endswith("LabPort 'z / eth1' stays, because sources 'cmdb' and 'noc' still have it; and 2 more.")
 
 

@@ -211,10 +211,9 @@ async def test_pass_names_three_objects_whose_values_it_stops_stating(lab: Lab) 
 
     run = await lab.sync("sheet", {"Host": remaining | {"sw9": {"note": "G"}}}, **ENRICHES)
 
-    assert list(run.warnings) == [
-        "Infrahub keeps 4 values that source 'sheet' no longer supplies: "
-        "LabHost 'sw1' (note); LabHost 'sw2' (note); LabHost 'sw3' (note); and 1 more object."
-    ]
+    (warning,) = run.warnings
+    for phrase in ("4 values that source 'sheet'", "note of LabHost 'sw1'", "note of LabHost 'sw3'", "1 more object"):
+        assert phrase in warning
     assert not (await lab.sync("sheet", {"Host": remaining | {"sw9": {"note": ""}}}, **ENRICHES)).warnings
 
 

@@ -70,7 +70,7 @@ async def test_earlier_claim_still_defends_its_value_and_can_be_taken_back(lab: 
     await lab.sync("a", hosts(state="loaned", note="new"), entries=entries, continue_on_error=True)
 
     rival = await lab.plan("b", hosts(state="active"), on_conflict="skip")
-    assert "the owner, 'a'," in rival.findings[0].message
+    assert "'a' owns the field" in rival.findings[0].message
     assert lab.find("h").values["note"] == "new"
 
     await lab.sync("a", hosts(state=None, note="new"), entries=entries)

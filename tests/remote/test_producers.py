@@ -324,7 +324,9 @@ def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     remote.expect(0, "sync", "--yes", "--config-file", path)
     store.delete(old_id, branch=branch)
     store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
-    assert "would copy old values" in " ".join(remote.expect(0, "plan", "--config-file", path).split())
+    review = " ".join(remote.expect(0, "plan", "--config-file", path).split())
+    assert "would copy the values" in review
+    assert "Otherwise correct the names" in review
 
 
 def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:

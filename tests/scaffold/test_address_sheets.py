@@ -129,7 +129,7 @@ def test_address_with_another_mask_waits_like_a_rename(trial: Trial, cli_databas
     (trial.folder / "second/ips.csv").write_text("IP Address,Mask\n10.8.0.1,25\n10.8.0.2,24\n10.8.0.2,32\n")
 
     output = trial.run("sync", "--yes", *options, code=7)
-    assert "'10.8.0.1/24' to IpamIPAddress '10.8.0.1/25', which has nearly the same key" in " ".join(output.split())
+    assert "'10.8.0.1/25' has nearly the same key as IpamIPAddress '10.8.0.1/24'" in " ".join(output.split())
     assert "(to rename)" in " ".join(output.split())
     assert len(sandbox.journal.entries()) == writes + 1  # 10.8.0.2/32 replaces nothing, so it does not wait.
 

@@ -231,14 +231,14 @@ def test_marker_in_a_later_poll_replaces_no_value(trial: Trial, sandbox: Running
     trial.run("init", "--update", "--add", "Disk")
     trial.run("sync", "--yes")
     sheet.write_text(f"{header}sw1,N/A,Unknown,-1,-\nsw2,,Offline,8,-\n")
-    assert "no row of" not in trial.run("sync", "--yes")
+    assert "no row of" not in trial.run("sync", "--yes").lower()
 
     values = [read_values(sandbox, "AcmeDevice", name) for name in ("serial", "status", "memory_gb", "disk")]
     assert [by_host["sw1"] for by_host in values] == ["007", "active", 4, 80]
     assert [by_host["sw2"] for by_host in values] == [None, "offline", 8, 80]
 
     sheet.write_text(sheet.read_text().replace("Memory", "RAM"))
-    assert "no row of hosts has Memory" in trial.run("sync", "--yes")
+    assert "hosts has the column Memory" in trial.run("sync", "--yes")
     assert read_values(sandbox, "AcmeDevice", "memory_gb")["sw2"] == 8
 
 

@@ -57,9 +57,9 @@ class ColumnCheck:
                 continue
             if columns := _list_expected_columns(self._entry, mapped):
                 yield (
-                    f"The mapping reads {self._entry.kind}.{mapped.name} from a missing column: "
-                    f"no row of {self._entry.row_set} has {' or '.join(columns)}. "
-                    f"Restore the column, or correct schema_mapping.{self._entry.index} in the configuration"
+                    f"No row of {self._entry.row_set} has the column {' or '.join(columns)}, "
+                    f"so {self._entry.kind}.{mapped.name} is not synced. "
+                    f"Restore the column, or correct its name in the mapping (schema_mapping.{self._entry.index})"
                 )
 
     def warn_about_secrets(self) -> Iterator[str]:

@@ -29,7 +29,6 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
-from ledger.core.text import format_sources
 from ledger.ownership.rules import decide_conflict
 from ledger.plan.claims import Claim
 from producers.errors import PlanningError
@@ -190,10 +189,12 @@ class _Separator:
         for node in context.destination.find(row.ref):
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
-                change = f"{format_sources(approval.request.source)} wants to rename or delete in run {approval.run_id}"
+                source = approval.request.source
+                change = f"wants to rename or delete that object in run {approval.run_id}"
                 advice = "sync that source first" if approval.lifted else "approve or merge that run first"
-            elif source := context.claims.pending_renames.get(node.id):
-                change = f"{format_sources(source)} is about to rename"
+            elif node.id in context.claims.pending_renames:
+                source = context.claims.pending_renames[node.id]
+                change = "is about to rename that object"
                 advice = "correct the problems of that source first"
             else:
                 continue
@@ -201,8 +202,9 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} seems to be a new object, but its key belongs to one that {change}.",
-                    next_action=f"{advice}. If the row describes that same object, plan with --force-conflicts",
+                    f"{row.label} cannot be created yet, because an existing object has the same key. "
+                    f"Source '{source}' {change}.",
+                    next_action=f"{advice}. If the row describes the existing object, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

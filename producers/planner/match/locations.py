@@ -76,7 +76,7 @@ class LocationMoves:
         for parent in renamed_parents:
             name = _build_local_name(row.ref, parent, self._matches.get_id(parent))
             for node in self._dropped_by_local_name.get(name, ()):
-                predecessors.append(Predecessor(node, "the same name within a renamed location"))
+                predecessors.append(Predecessor(node, "the same name, within a renamed location,"))
         if predecessors:
             return predecessors
 

@@ -193,21 +193,20 @@ def _hold_reassigned_ids(
     for rename in by_id:
         kind, issuer = rename.node.kind, context.claims.issuers.get(rename.node.id, "")
         if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
-            sign = f"the keys of {kind} objects have changed again since the earlier renames were rejected"
+            sign = f"some {kind} objects would be renamed again, although their earlier renames were rejected"
         elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
             sign = "the source's address or id_column has changed, so its ids may now stand for other objects"
         elif mass_rename:
             sign = mass_rename
         elif _is_in_chain(matches, rename):
-            sign = f"{kind} objects take over each other's keys, so the source may have reassigned its ids"
+            sign = f"the source may have changed its ids: some {kind} objects would take each other's names"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = f"the id of a removed {kind} row is back with a different key, so the source may be reusing ids"
+            sign = f"the source may be reusing ids: a removed {kind} has returned with another name"
         elif rename.node.id in undecided:
             sign = f"an earlier sync suspected that the source has given these {kind} objects other ids"
         else:
             continue
-        advice = "approve if the objects were really renamed, and reject if only their ids have changed"
-        hold = Hold(cause="reassigned_ids", reason=f"{sign} ({advice})")
+        hold = Hold(cause="reassigned_ids", reason=sign)
         writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):
             deletes.setdefault(node.id, hold)
@@ -243,9 +242,8 @@ def _explain_mass_rename(
         is_many = count >= MIN_MASS_RENAMES or passed_on[kind] > 1
         is_majority = 2 * count > tracked[kind]
         if is_many and is_majority:
-            return (
-                f"{count:,} of {tracked[kind]:,} {kind} objects would be renamed, so the source may have been rebuilt"
-            )
+            share = f"{count:,} of {tracked[kind]:,} {kind} objects"
+            return f"the source may have been rebuilt with new ids: {share} would be renamed"
     return None
 
 

@@ -174,15 +174,15 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {}
     for record, node in former_nodes.items():
-        by_position[record.position] = f"{record.label} is applied to {node.short_label}"
+        by_position[record.position] = f"{record.label} is now called {node.short_label}."
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
     if omitted := len(by_position) - len(examples):
-        examples.append(f"and {omitted:,} more")
+        examples.append(f"Not listed: {format_count(omitted, 'more row')}.")
     warning = (
-        f"The source has {format_count(len(by_position), 'outdated row')} with the old name of a renamed object: "
-        f"{'; '.join(examples)}. Update the name or the values in the source."
+        f"The source has {format_count(len(by_position), 'outdated row')} with the old name of a renamed object. "
+        f"{' '.join(examples)} Correct the name in the source. If a row now means another object, correct its values."
     )
     return [warning]
 
@@ -309,7 +309,7 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         kind, former_id = draft.row.kind, origins.get(draft.desired.id)
         if former_id is None:
             continue
-        reason = f"the names in some {kind} rows now belong to other objects, so the sync would copy old values to them"
+        reason = f"it would copy the values of an earlier {kind} to a new {kind} that has taken its name"
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
         if matches.get_row(former_id) is None:  # Until the move, the former node's claim must remember the row.

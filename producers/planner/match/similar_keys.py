@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from ledger.core.text import normalise_appearance
+from ledger.core.text import format_sources, normalise_appearance
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold
@@ -49,7 +49,7 @@ def _hold_in_kind(context: PlanningContext, kind: str, rows: Sequence[Row]) -> S
     for ref in existing + new:
         spellings[_get_visible_text(ref)].add(ref)
 
-    reason = f"a new key of {kind} differs from another one only in invisible characters or in Unicode form"
+    reason = f"two {kind} keys look the same, but differ in invisible characters, such as a space at the end"
     hold = Hold(cause="similar_key", reason=reason)
     writes, deletes = {}, {}
     for row in rows:
@@ -149,7 +149,7 @@ def _describe_similar_nodes(context: PlanningContext, similar_nodes: Mapping[Row
     examples = []
     for row, node in list(similar_nodes.items())[:MAX_EXAMPLES]:
         new, existing = format_object(row.kind, row.ref.identity), format_object(node.kind, node.identity or {})
-        sources = " and ".join(context.claims.list_other_claimants(node.id))
+        sources = format_sources(*context.claims.list_other_claimants(node.id))
         examples.append(f"the new {new} looks like {existing}, which comes from {sources}")
     if omitted := len(similar_nodes) - len(examples):
         examples.append(f"and {omitted:,} more")

@@ -25,6 +25,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 
+from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.deletes.plan import DeletePlan
@@ -293,10 +294,11 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
-            others = " and ".join(other.row.label for other in cycle if other is not draft)
+            other_rows = [other.row for other in cycle if other is not draft]
+            others = " and ".join(format_object(row.kind, row.ref.identity) for row in other_rows)
             error = InvalidRowError(
-                f"{draft.row.label} swaps its key with {others}, which Infrahub cannot do in one step.",
-                next_action="if the renames are real, give one of the objects a temporary key in Infrahub. "
+                f"{draft.row.label} would swap names with {others}. Infrahub cannot swap names in one step.",
+                next_action="if these objects were really renamed, give one of them a temporary name in Infrahub. "
                 "Otherwise reject the waiting renames",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.

@@ -148,7 +148,7 @@ def _drop_self_references(item: DesiredObject) -> DesiredObject:
         if item.node is not None and any(pointer.id == item.id for pointer in item.node.get_pointers(name)):
             continue  # The link exists, so there is no difference.
         item = item.with_field(name, tuple(peer for peer in peers if peer != item.row.ref))
-        item = _add_unwritable(item, f"{name} refers to the object itself, which Infrahub does not store")
+        item = _add_unwritable(item, f"its {name} refers to the object itself, which Infrahub does not store")
     return item
 
 
@@ -163,7 +163,8 @@ def _drop_type_changes(item: DesiredObject) -> DesiredObject:
         current = node.values.get(name)
         if value == current and not same_bytes(value, current):
             item = item.without(name)
-            item = _add_unwritable(item, f"{name} differs only in types that Infrahub treats as equal (1, 1.0, true)")
+            reason = f"its {name} differs only in types that Infrahub treats as equal (1, 1.0, true)"
+            item = _add_unwritable(item, reason)
     return item
 
 

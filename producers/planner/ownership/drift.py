@@ -203,7 +203,9 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:
     """Return an object with the reason why a field differs from its row."""
     is_create_only = item.record.entry.get_field(name).create_only
-    reason = f"{name} is create_only, so it is not updated" if is_create_only else f"the manual edit of {name} stays"
+    reason = f"the manual edit of {name} stays"
+    if is_create_only:
+        reason = f"its {name} is create_only, so it is not updated"
     kept_edits = item.kept_edits if is_create_only else item.kept_edits | {name}
     return replace(item, kept=(*item.kept, reason), kept_edits=kept_edits)
 

@@ -331,9 +331,9 @@ def warn_about_unstated_values(
     objects.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # Devices are better examples than ports.
     examples = []
     for ref, names in objects[:MAX_EXAMPLES]:
-        examples.append(f"{format_object(ref.kind, ref.identity)} ({', '.join(names)})")
+        examples.append(f"the {' and '.join(names)} of {format_object(ref.kind, ref.identity)}")
     if len(objects) > MAX_EXAMPLES:
-        examples.append(f"and {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
+        examples.append(f"and values of {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
     count = sum(len(names) for _, names in objects)
     values = format_count(count, "value")
     return [f"Infrahub keeps {values} that {format_sources(context.source)} no longer supplies: {'; '.join(examples)}."]

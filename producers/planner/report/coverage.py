@@ -13,7 +13,7 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import Any
 
-from ledger.core.text import format_duration
+from ledger.core.text import format_duration, format_sources, join_reasons
 from ledger.plan.canonical import canonical_value
 from ledger.plan.changes import PlanContent
 from ledger.plan.coverage import (
@@ -99,9 +99,9 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
     reasons += {skipped.unlink.field: skipped.reason for skipped in item.skipped_unlinks}.values()
     for conflict in item.conflicts:
         if conflict.is_lost:
-            field = f"{conflict.field} of a linked object" if conflict.peer else conflict.field
-            reasons.append(f"{field} is owned by source '{conflict.owner}'")
-    return "; ".join(dict.fromkeys(reasons)) or None
+            field = f"the {conflict.field} of a linked object" if conflict.peer else f"its {conflict.field}"
+            reasons.append(f"{field} stays, because {format_sources(conflict.owner)} owns that field")
+    return join_reasons(dict.fromkeys(reasons)) or None
 
 
 def _classify_remaining_difference(item: DesiredObject, problems: Problems) -> Disposition | None:
@@ -218,7 +218,7 @@ class _LineBuilder:
             action=draft.operation.action,
             tier=tier,
             operation_id=draft.operation_id,
-            reason="; ".join(notes) or None,
+            reason=join_reasons(notes) or None,
             undone_edits=undone_edits,
             conflicts=list(draft.desired.conflicts),
             shared_with=self._context.claims.list_other_claimants(draft.desired.id),

@@ -28,8 +28,8 @@ _KEY_CONFLICT_ADVICE = (
     "source creates its own"
 )
 _BLOCKED_DELETE_ADVICE = (
-    "remove that link or object from its source, or from Infrahub if somebody made it by hand. "
-    "To cancel the delete instead, restore the row that was removed"
+    "remove what blocks the delete from its source, or from Infrahub if somebody added it by hand. "
+    "To keep the object instead, restore its row"
 )
 _DISPLACED_ADVICE = (
     f"{_BLOCKED_DELETE_ADVICE}. A renamed row needs this object's key. If another source still uses that key to link "
@@ -129,8 +129,8 @@ def _describe_conflict(source: str, line: CoverageLine, conflict: FieldConflict)
     label = format_object(kind, identity)
     value, owner_value = conflict.format_values(kind)
     message = (
-        f"Two sources disagree about the {conflict.field} of {label}: "
-        f"the owner, '{conflict.owner}', has {owner_value}, but '{source}' has {value}."
+        f"Two sources disagree about the {conflict.field} of {label}. "
+        f"Source '{conflict.owner}' owns the field, and has {owner_value}. Source '{source}' has {value}."
     )
     # Both rows follow their ids to this node for as long as it exists, even if a reused name has brought them together.
     advice = _KEY_CONFLICT_ADVICE if conflict.field in identity else _CONFLICT_ADVICE

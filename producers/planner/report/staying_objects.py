@@ -130,12 +130,13 @@ def _describe_other_users(context: PlanningContext, node: NodeRecord) -> str:
 
 def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
     ordered = sorted(explanations, key=_rank_as_example)
-    examples = [f"{item.node.short_label} stays, because {item.reason}" for item in ordered[:MAX_EXAMPLES]]
-    if omitted := len(ordered) - len(examples):
-        examples.append(f"and {omitted:,} more")
-    objects = format_count(len(ordered), "object")
-    summary = f"Infrahub keeps {objects} that {format_sources(source)} no longer has: {'; '.join(examples)}."
-    return f"{summary} {ordered[0].remedy}".rstrip()
+    sentences = [f"Infrahub keeps {format_count(len(ordered), 'object')} that {format_sources(source)} no longer has."]
+    for item in ordered[:MAX_EXAMPLES]:
+        sentences.append(f"{item.node.short_label} stays, because {item.reason}.")
+    if len(ordered) > MAX_EXAMPLES:
+        sentences.append(f"Not listed: {format_count(len(ordered) - MAX_EXAMPLES, 'more object')}.")
+    sentences.append(ordered[0].remedy)
+    return " ".join(sentences).rstrip()
 
 
 def _rank_as_example(explanation: _Explanation) -> tuple[int, str]:

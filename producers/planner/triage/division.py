@@ -31,7 +31,7 @@ from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import find_dependents, find_held, skip_with_dependents
+from ledger.plan.split import explain_dependents, find_dependents, find_held, skip_changes, skip_with_dependents
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.report.coverage import record_remaining_differences
@@ -228,9 +228,8 @@ def _judge_full_plan(
     retries = find_retries(attempted, request)
     content = _skip_as_problems(content, retries.skipped)
     if request.retry_policy.only_relinks:
-        content = skip_with_dependents(
-            content, dict.fromkeys(content.targets, "the sync has stopped at a failed write"), "problem"
-        )
+        reasons = dict.fromkeys(content.targets, "the sync has stopped at a failed write")
+        content = skip_changes(content, reasons, "problem")
     content = restore_links(wanted, content, attempted, retries.skipped)
     content = order_retries_last(content, retries.due)
 
@@ -394,4 +393,5 @@ def _skip_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occur
         else:
             changes.append(change)
     reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
-    return skip_with_dependents(replace(content, changes=changes), reasons, "problem")
+    reasons |= explain_dependents(content, dict.fromkeys(occurrences, "has a problem"))
+    return skip_changes(replace(content, changes=changes), reasons, "problem")

@@ -27,10 +27,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        advice = "check that they are really gone"
-        hold = Hold(
-            cause="source_changed", reason=f"objects are missing from the source, and {changed_settings} ({advice})"
-        )
+        hold = Hold(cause="source_changed", reason=f"{changed_settings}, and some objects are now missing")
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:
             is_removal = change.cascade or change.starts_grace_period

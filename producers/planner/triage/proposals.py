@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence, Set
 from typing import NamedTuple
 
-from ledger.core.text import format_count
+from ledger.core.text import format_count, format_sources
 from ledger.lifecycle.approval_rules import find_agnostic_targets
 from ledger.lifecycle.held_changes import HeldChange, HeldItem
 from ledger.lifecycle.proposals import Backlog, Proposal
@@ -85,12 +85,10 @@ class ProposalQueue:
         reasons = {}
         for run in self._deferred:
             for change in run.changes:
-                reasons[change.target] = f"its change is approved in run {run.run_id}, which will apply it"
+                reasons[change.target] = f"is already approved, and will be applied by run {run.run_id}"
         if proposal := self._proposal_ahead:
             for change in self._context.ledger.decisions.proposed:
-                reasons[change.target] = (
-                    f"an earlier change to it waits in the open Proposed Change of run {proposal.run_id}"
-                )
+                reasons[change.target] = f"waits for the open Proposed Change of run {proposal.run_id}"
         return reasons
 
     def skip_unready(self, content: PlanContent) -> QueueReport:
@@ -112,8 +110,8 @@ class ProposalQueue:
         for run in self._deferred:
             if run.rival is not None:
                 warnings.append(
-                    f"Run {run.run_id} is approved, but deletes an object that source '{run.rival.source}' supplies in "
-                    f"{run.rival.url}. The run waits until that Proposed Change is merged or closed."
+                    f"Run {run.run_id} is approved, but deletes an object that {format_sources(run.rival.source)} "
+                    f"supplies in {run.rival.url}. The run waits until that Proposed Change is merged or closed."
                 )
 
         backlog = Backlog(
@@ -158,7 +156,8 @@ def _find_rival(context: PlanningContext, operations: Sequence[PlannedOperation]
     return None
 
 
-# The rules for skipping. Each returns its reasons by target. Whatever is not ``in_held_plan`` is in the safe plan.
+# The rules for skipping. Each returns its reasons by target, as the rest of a sentence about the change. Whatever is
+# not ``in_held_plan`` is in the safe plan.
 
 
 def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, str]:
@@ -166,7 +165,10 @@ def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> d
     reasons = {}
     for delete in content.deletes:
         if rival := _find_rival(context, [delete]):
-            reasons[delete.target] = f"{rival.source} supplies it in the open Proposed Change of run {rival.run_id}"
+            reasons[delete.target] = (
+                f"waits, because {format_sources(rival.source)} supplies the object in the open Proposed Change of "
+                f"run {rival.run_id}"
+            )
     return reasons
 
 
@@ -175,13 +177,13 @@ def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dic
     reasons = {}
     for delete in content.deletes:
         if not queued.isdisjoint(collect_removed([delete])):
-            reasons[delete.target] = "deleting it would also remove an object with a change that must be merged first"
+            reasons[delete.target] = "would delete an object whose earlier change must be merged first"
     return reasons
 
 
 def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Skip the writes of the safe plan. Its claims need no proposal, so they do not wait."""
-    return dict.fromkeys(content.written_targets - in_held_plan, "it waits for the next Proposed Change")
+    return dict.fromkeys(content.written_targets - in_held_plan, "waits for the next Proposed Change")
 
 
 def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
@@ -189,7 +191,7 @@ def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dic
     if content.written_targets <= in_held_plan:  # The safe plan writes nothing, so it is not proposed.
         return {}
     need_safe_plan = find_dependents(content.changes, content.targets - in_held_plan)
-    return dict.fromkeys(need_safe_plan, "it needs approval, and depends on a change that must be merged first")
+    return dict.fromkeys(need_safe_plan, "needs approval, and depends on a change that must be merged first")
 
 
 def _skip_mixed_writes(
@@ -202,13 +204,11 @@ def _skip_mixed_writes(
     unproposable = _add_inseparable(content, agnostic)
     ordinary = content.written_targets - unproposable
     dependent = unproposable.intersection(find_dependents(content.changes, ordinary))
-    reasons = dict.fromkeys(
-        dependent, "it is branch-agnostic (shared by all branches), and depends on a change that must be merged first"
-    )
+    reasons = dict.fromkeys(dependent, "affects all branches, and depends on a change that must be merged first")
     can_any_go_now = bool(unproposable - dependent)
     if can_any_go_now:
         reasons |= dict.fromkeys(
-            ordinary & in_held_plan, "it waits until the branch-agnostic changes are approved or rejected"
+            ordinary & in_held_plan, "waits for a decision on the changes that affect all branches"
         )
     return reasons
 

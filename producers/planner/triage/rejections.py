@@ -100,7 +100,7 @@ def _explain_rejections(content: PlanContent, approvals: Mapping[TargetId, Appro
     changes = {change.target: change for change in content.changes}
     reasons = {}
     for target, approval in approvals.items():
-        reasons[target] = f"the {changes[target].action or 'change of ownership'} was {approval.describe_rejection()}"
+        reasons[target] = f"this {changes[target].action or 'change'} was {approval.describe_rejection()}"
     for dependent, target in find_dependents(content.changes, approvals).items():
         rejection, run_id = approvals[target].rejection, approvals[target].run_id
         person = rejection.principal.name if rejection else "somebody"

@@ -30,8 +30,8 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.operations import build_operation
 
-_REASON = "restores the links that were removed for a replacement which has failed"
-_POSTPONED = "it waits for the next sync, because this one first restores the links that a failed run had removed"
+_REASON = "restores the links that a failed run removed"
+_POSTPONED = "waits for the next sync, because this sync first restores the links that a failed run removed"
 
 
 def restore_links(

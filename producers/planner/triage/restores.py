@@ -124,7 +124,7 @@ async def _find_evidence(
     if last is None:
         return None
     if count := _count_older(earlier, times):
-        return f"the update time of {format_count(count, 'object')} went backwards"
+        return f"{format_count(count, 'object')} went back to an older version"
 
     are_undone = []
     for node_id, field, old_value in await past.list_replaced_values(last.position):

@@ -40,7 +40,7 @@ from producers.planner.request import PlanRequest
 _MAX_ORDERED = 10
 """The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
-_RETRY_ADVICE = "A later sync tries again by itself. To retry now, use `syncs trigger`, or `sync` without --yes"
+_RETRY_ADVICE = "A later sync will try again. To retry now, run `sync` without --yes, or run `syncs trigger`"
 
 
 @dataclass(frozen=True, slots=True)

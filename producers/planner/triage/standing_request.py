@@ -65,8 +65,8 @@ class StandingRequest:
 
     def skip_waiting(self, content: PlanContent) -> PlanContent:
         """Return a plan that skips the requested and the postponed changes."""
-        reasons = dict.fromkeys(self.requested, f"it waits in run {self.run_id}")
-        reasons |= dict.fromkeys(self.postponed, f"it waits until run {self.run_id} is approved or rejected")
+        reasons = dict.fromkeys(self.requested, f"this change already waits in run {self.run_id}")
+        reasons |= dict.fromkeys(self.postponed, f"this change waits until run {self.run_id} is approved or rejected")
         return skip_changes(content, reasons, "held")
 
 
