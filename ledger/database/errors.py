@@ -171,8 +171,8 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
     "LG034": (CommandRefusedError, "review the plan that is waiting now, if any; `apply-ledger status` links to it"),
     "LG035": (
         DecisionForbiddenError,
-        "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to an approver's token; the ledger's administrator "
-        "creates one with `apply-ledger token create NAME --role approver`",
+        "ask an approver, or set APPLY_LEDGER_APPROVER_TOKEN to an approver's token. The ledger's administrator "
+        "creates such a token with `apply-ledger token create NAME --role approver`",
     ),
     "LG036": (CommandRefusedError, "repeat this with an API token or in the dashboard"),  # the name is unverified
     "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),

@@ -602,13 +602,11 @@ def _group_by_cause(
     writes.sort(key=lambda write: split_numbers(format_object(write.kind, write.identity)))
     changes = [*sort_deletes(resources), *writes]
     for label, reason, held in group_by_cause(holds, changes):
-        if held:
-            ending = ":"
-        elif _names_changes(saved, holds, label):  # They are losses, which follow, or of a kind that is not shown.
-            ending = "."
-        else:
-            ending = ". This concerns the whole plan."
-        yield f"Waiting ({label}), because {reason}{ending}", held
+        heading = f"Waiting ({label}), because {reason}."
+        # Changes that are not listed here are either losses, which follow, or of a kind that is not shown.
+        if not held and not _names_changes(saved, holds, label):
+            heading += " This concerns the whole plan."
+        yield heading, held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
         yield "Waiting only because of the changes above:", dependents

@@ -28,7 +28,7 @@ def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None
 
     assert (
         "can confirm it. "
-        "Waiting (similar key), because it looks like another: + LabHost 'sw9' + LabHost 'sw10' "
+        "Waiting (similar key), because it looks like another. + LabHost 'sw9' + LabHost 'sw10' "
         "Waiting only because of the changes above: + LabHost 'needy'"
     ) in " ".join(render_markdown(saved).split())
     listing = ChangeList(operations, coverage)
@@ -49,8 +49,8 @@ def test_each_cause_names_its_changes_although_a_rule_holds_them_all(tmp_path: P
     write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
 
     assert (
-        "Waiting (approval rule), because a rule says so: + LabHost 'sw1' + LabHost 'sw2' "
-        "Waiting (similar key), because it looks like another: + LabHost 'sw2' "
+        "Waiting (approval rule), because a rule says so. + LabHost 'sw1' + LabHost 'sw2' "
+        "Waiting (similar key), because it looks like another. + LabHost 'sw2' "
         "Waiting (ledger behind), because events are lost. This concerns the whole plan."
     ) in " ".join(render_markdown(read_saved_plan(tmp_path)).split())
     listing = ChangeList(operations, coverage)

@@ -254,7 +254,7 @@ class RecordBuilder:
             advice = f"write the real value. If {marker} is the real value, list it in the field's values option"
         else:  # The values option does not reach the input of a transform.
             advice = f"write the real value. If {marker} is the real value, remove it from na_values in the mapping"
-        message = f"{column} is {marker}, which counts as unknown, but the row's key depends on it."
+        message = f"{column} is {marker}, which counts as unknown. The row cannot be identified without this value."
         return InvalidRowError(message, next_action=advice)
 
     def _extract_field(

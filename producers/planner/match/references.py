@@ -325,8 +325,8 @@ class _Resolver:
         else:
             diagnosis = _diagnose(self._context, self._index, link, candidates)
         noun = "port" if Composition(self._context.schema).has_cable_ends(link.record.kind, name) else name
-        text = _format_reference(self._context, link)
-        message = f"{self._index.describe(link.record)} refers to {noun} {text!r}{diagnosis.detail}."
+        quote = f" refers to {noun} {_format_reference(self._context, link)!r}" if diagnosis.quotes_reference else ""
+        message = f"{self._index.describe(link.record)}{quote}{diagnosis.detail}."
         error = UnresolvedReferenceError(message, next_action=diagnosis.advice).about(name)
         _add_error(self._context, link.record, error, self._problems, subject=f"{name} {diagnosis.cause}")
 
@@ -340,11 +340,13 @@ class _Diagnosis(NamedTuple):
     Attributes:
         cause: The references of one field that have the same cause are reported as one problem.
         detail: The rest of a message that starts with "Interface 'eth0' refers to device '17'".
+        quotes_reference: False if the message starts with only "Interface 'eth0'", because the reference is incomplete.
     """
 
     cause: str
     detail: str
     advice: str
+    quotes_reference: bool = True
 
 
 def _format_reference(context: PlanningContext, link: _Link) -> str:
@@ -381,8 +383,10 @@ def _diagnose(context: PlanningContext, index: PeerIndex, link: _Link, candidate
     if has_blank_part and Composition(context.schema).has_cable_ends(link.record.kind, field.name):
         return _Diagnosis(
             cause="has an unknown name",
-            detail=", which lacks the name of the device or of the port",
-            advice="fill in the device and the port of that end, or remove the row if the cable is gone",
+            detail=" has an end that lacks its device or its port",
+            advice="fill in the device and the port of that end, or remove the row if the cable is gone. "
+            "Until then, an existing cable is kept",
+            quotes_reference=False,
         )
     if isinstance(reference, UniqueId):
         noun = kinds if len(link.peer_kinds) == 1 else "object"

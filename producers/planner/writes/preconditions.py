@@ -270,7 +270,7 @@ def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
         advice = f"{advice}. To let the sync move such links, map the {name} of the linked object instead"
     cable_advice = (
         "correct the port, or remove the other cable from its source or from Infrahub. "
-        "If you have already removed its row, correct the other problems of the cables first"
+        "A cable without a row is deleted only after the other faulty rows of cables are corrected"
     )
     first, second = sorted(end.final_holders)[:2]
     for addition in end.additions.values():
