@@ -375,9 +375,8 @@ def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: 
             next_action="correct the expression, or filter out the rows that it cannot handle",
         )
     return InvalidRowError(
-        f"The transform of {transform.field!r} failed for a row that has {nulls} ({error}).",
-        next_action="fill in the value in the source, or add a condition to the expression, "
-        "as in `role and 'core' in role`",
+        f"The transform of {transform.field!r} failed for a row that has {nulls}. The error was: {error}.",
+        next_action="fill in the value in the source, or add a condition for blank values to the expression",
     )
 
 
