@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import shorten_text
+from ledger.core.text import join_reasons, shorten_text
 from ledger.infrahub.cascades import iter_links
 from ledger.infrahub.composition import Composition
 from ledger.lifecycle.approvals import Decision
@@ -125,10 +125,10 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
         names = [format_object(item.kind, item.identity, secrets=secrets) for item in items[:_MAX_NAMED_OBJECTS]]
         if len(items) > len(names):
             names.append(f"and {len(items) - len(names):,} more")
-        kept = "part of what" if is_part else "which"
-        clauses.append(f"it deletes {', '.join(names)}, {kept} {keeper} kept in run {run_id}")
+        delete = "the delete of the whole object" if is_part else "that delete"
+        clauses.append(f"it deletes {', '.join(names)}, although user '{keeper}' rejected {delete} in run {run_id}")
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
-    return Hold(cause="approval_rule", reason=" and ".join(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
+    return Hold(cause="approval_rule", reason=join_reasons(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
 
 
 def omit_withdrawn(

@@ -375,8 +375,8 @@ def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: 
             next_action="correct the expression, or filter out the rows that it cannot handle",
         )
     return InvalidRowError(
-        f"The transform of {transform.field!r} failed for a row that has {nulls}. The error was: {error}.",
-        next_action="fill in the value in the source, or add a condition for blank values to the expression",
+        f"The mapping cannot compute {transform.field!r}, and the row has {nulls}. The transform failed: {error}.",
+        next_action="fill in the blank cell in the source, or make the transform handle blank cells",
     )
 
 

@@ -49,7 +49,7 @@ async def test_review_advises_how_to_decide_on_doubted_renames(writable: Writabl
     await writable.recording.requested(plan, cause="reassigned_ids")
     async with visitor(writable.server, Role.APPROVER) as user:
         page = (await user.get("/bindings/1/runs/run-doubted/review")).text
-    assert "Reject if only their ids" in page
+    assert "Approve if these objects were really renamed" in page
 
 
 async def test_large_reviews_take_turns_and_keep_no_other_page_waiting(

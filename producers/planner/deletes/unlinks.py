@@ -82,7 +82,7 @@ def find_unlinks(
         delay = _IN_DOUBT if unlink.peer.id in doubted else delay_finder.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
-            reason = f"it stays linked to {peer.short_label}{delay.reason}"
+            reason = f"the link to {peer.short_label} stays. That {peer.kind} has left the source, but {delay.reason}"
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
             disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition
@@ -302,17 +302,17 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes the sentence "The cable stays linked to this port"."""
+    """Why a delete is not made. ``reason`` completes the sentence "The port has left the source, but ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay(" until the grace period of that object ends", "left_alone")
-_SCHEDULED = _Delay(" until a scheduled sync, or a sync with --prune, deletes that object", "left_alone")
-_BLOCKED = _Delay(", because a problem prevents the delete of that object", "problem")
-_IN_DOUBT = _Delay(" until somebody decides whether that object was renamed", "held")
+_IN_GRACE = _Delay("the prune_after setting delays its delete", "left_alone")
+_SCHEDULED = _Delay("only a scheduled sync, or a sync with --prune, deletes it", "left_alone")
+_BLOCKED = _Delay("a problem blocks its delete", "problem")
+_IN_DOUBT = _Delay("it may only have been renamed", "held")
 
 
 class _DelayFinder:
@@ -409,9 +409,9 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
 
 def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
-        reason = f", whose delete was {held.approval.describe_rejection()}"
+        reason = f"its delete was {held.approval.describe_rejection()}"
         return _Delay(reason, "rejected", is_kept=held.keeps_objects)
-    return _Delay(f", whose delete waits in run {held.approval.run_id}", "held")
+    return _Delay(f"its delete waits in run {held.approval.run_id}", "held")
 
 
 # Planning as if the rows had not changed

@@ -204,7 +204,8 @@ class _Separator:
                 error = PlanningError(
                     f"{row.label} cannot be created yet, because an existing object has the same key. "
                     f"Source '{source}' {change}.",
-                    next_action=f"{advice}. If the row describes the existing object, sync with --force-conflicts",
+                    next_action=f"if the row is a different object, {advice}. "
+                    "If it is the same object, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

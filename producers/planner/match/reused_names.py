@@ -174,17 +174,14 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {}
     for record, node in former_nodes.items():
-        by_position[record.position] = f"{record.label} is now called {node.short_label}."
+        by_position[record.position] = f"{node.short_label} still has its old name in {record.location}."
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
     if omitted := len(by_position) - len(examples):
         examples.append(f"Not listed: {format_count(omitted, 'more row')}.")
-    warning = (
-        f"The source has {format_count(len(by_position), 'outdated row')} with the old name of a renamed object. "
-        f"{' '.join(examples)} Correct the name in the source. If a row now means another object, correct its values."
-    )
-    return [warning]
+    rows = format_count(len(by_position), "outdated row")
+    return [f"The source has {rows}. {' '.join(examples)} Write the new name there."]
 
 
 async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter: ProgressReporter) -> ComputedPlan:
@@ -309,7 +306,7 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         kind, former_id = draft.row.kind, origins.get(draft.desired.id)
         if former_id is None:
             continue
-        reason = f"it would copy the values of an earlier {kind} to a new {kind} that has taken its name"
+        reason = f"a new {kind} has the name of an earlier one, and would get the old object's values"
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
         if matches.get_row(former_id) is None:  # Until the move, the former node's claim must remember the row.

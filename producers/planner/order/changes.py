@@ -25,7 +25,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 
-from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.deletes.plan import DeletePlan
@@ -294,12 +293,11 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
-            other_rows = [other.row for other in cycle if other is not draft]
-            others = " and ".join(format_object(row.kind, row.ref.identity) for row in other_rows)
             error = InvalidRowError(
-                f"{draft.row.label} would swap names with {others}. Infrahub cannot swap names in one step.",
+                f"{draft.row.label} is one of {len(cycle):,} objects that would swap their names. "
+                "Infrahub cannot do that in one step.",
                 next_action="if these objects were really renamed, give one of them a temporary name in Infrahub. "
-                "Otherwise reject the waiting renames",
+                "Otherwise reject the request to rename them",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)
