@@ -38,7 +38,7 @@ from ledger.core.binding import ANY_BRANCH, DEFAULT_BRANCH, DestinationBinding
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, UnavailableError
 from ledger.core.telemetry import log_notice
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import format_count, join_reasons, shorten_text
 from ledger.database.errors import (
     IntegrityError,
     LeaseHeldError,
@@ -457,6 +457,6 @@ def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
     if run.state is RunState.PROPOSED:
         return "is waiting for its Proposed Change to be merged"
     if run.state is RunState.WAITING and run.approval is not None:
-        reasons = ", and also because ".join(hold.reason for hold in run.approval.request.holds)
+        reasons = join_reasons(hold.reason for hold in run.approval.request.holds)
         return f"waits for approval, because {shorten_text(reasons)}" if reasons else "waits for approval"
     return None

@@ -82,8 +82,8 @@ class Problem(Finding):
             dependents = format_count(self.held_back, "dependent object")
             sentences.append(f"{dependents} cannot be synced either.")
         if self.unlinked:
-            verb = "is" if self.unlinked == 1 else "are"
-            sentences.append(f"{format_count(self.unlinked, 'object')} {verb} synced without the affected link.")
+            links = "has a link" if self.unlinked == 1 else "have links"
+            sentences.append(f"{format_count(self.unlinked, 'object')} {links} that cannot be synced.")
         return " ".join(sentences)
 
     def __str__(self) -> str:

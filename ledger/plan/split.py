@@ -14,7 +14,6 @@ from dataclasses import replace
 from itertools import chain
 from typing import TypeVar
 
-from ledger.core.text import join_reasons
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
@@ -90,26 +89,26 @@ def split_at_holds(content: PlanContent) -> tuple[PlanContent, PlanContent]:
 
 
 def skip_with_dependents(
-    content: PlanContent, obstacles: Mapping[TargetId, str], disposition: Disposition
+    content: PlanContent, reasons: Mapping[TargetId, str], disposition: Disposition
 ) -> PlanContent:
     """Return a plan that skips some changes and their dependents.
 
-    Each obstacle is the rest of a sentence about its change, such as "waits for the next Proposed Change".
+    Each reason is the rest of a sentence about its change, such as "waits for the next Proposed Change".
     """
-    if not obstacles:
+    if not reasons:
         return content
-    reasons = {target: f"this change {obstacle}" for target, obstacle in obstacles.items()}
-    return skip_changes(content, reasons | explain_dependents(content, obstacles), disposition)
+    sentences = {target: f"this change {reason}" for target, reason in reasons.items()}
+    return skip_changes(content, sentences | explain_dependents(content, reasons), disposition)
 
 
-def explain_dependents(content: PlanContent, obstacles: Mapping[TargetId, str]) -> dict[TargetId, str]:
-    """Return why each dependent of some changes is skipped. ``obstacles`` are as in :func:`skip_with_dependents`."""
-    names = {change.target: name_change(change) for change in content.changes if change.target in obstacles}
-    reasons = {}
-    for dependent, prerequisite in find_dependents(content.changes, obstacles).items():
+def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
+    """Return why each dependent of some changes is skipped. ``reasons`` are as in :func:`skip_with_dependents`."""
+    names = {change.target: name_change(change) for change in content.changes if change.target in reasons}
+    sentences = {}
+    for dependent, prerequisite in find_dependents(content.changes, reasons).items():
         name = names.get(prerequisite, prerequisite)
-        reasons[dependent] = f"it depends on a change to {name}, which {obstacles[prerequisite]}"
-    return reasons
+        sentences[dependent] = f"it depends on a change to {name}, which {reasons[prerequisite]}"
+    return sentences
 
 
 def name_change(change: Change) -> str:
@@ -128,7 +127,7 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
         elif change.line is not None:
             reason = reasons[change.target]
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
-                reason = join_reasons([reason, change.remaining_difference])
+                reason = f"{reason}. Apart from that change, {change.remaining_difference}"
             lines.append(_mark_skipped(change.line, reason, disposition))
     return content.select(drop_unwritten_links(content, kept), lines)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+from ledger.core.text import join_reasons
 from ledger.plan.holds import Hold, HoldCause, select_holds
 from ledger.plan.saved import Resource
 
@@ -31,18 +32,13 @@ def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[H
     """Group ``changes`` by hold label, keeping their order. A change with several holds is in several groups."""
     groups = {}
     for label in dict.fromkeys(hold.label for hold in holds):
-        reason = "; ".join(hold.reason for hold in holds if hold.label == label)
+        reason = join_reasons(hold.reason for hold in holds if hold.label == label)
         groups[label] = HeldChanges(label, reason, [])
     for change in changes:
         for cause, keeps_object in list_causes(change):
             if own_holds := select_holds(holds, cause, keeps_object=keeps_object):
                 groups[own_holds[0].label].changes.append(change)
     return list(groups.values())
-
-
-def list_advice(holds: Iterable[Hold]) -> list[str]:
-    """Return the distinct advice of some holds, as complete sentences."""
-    return list(dict.fromkeys(hold.advice for hold in holds if hold.advice is not None))
 
 
 def list_causes(resource: Resource) -> list[tuple[HoldCause, bool]]:

@@ -46,7 +46,7 @@ from ledger.review.changes import (
 from ledger.review.claims import add_held_losses
 from ledger.review.context import ReviewContext
 from ledger.review.deletes import format_kinds, format_member, get_removed_attributes, sort_deletes
-from ledger.review.holds import group_by_cause, list_advice
+from ledger.review.holds import group_by_cause
 from ledger.review.printer import Printer
 from ledger.review.summary import SIGNS, STYLES
 
@@ -540,9 +540,6 @@ def print_holds(
         if len(changes) > len(visible):
             printer.add_line(Text(f"… {len(changes) - len(visible):,} more; --detail lists all"), 4)
     _print_held_losses(printer, saved, ledger, detail=detail)
-    if approval is None or approval.state == "waiting":
-        for advice in list_advice(holds):
-            printer.add_line(Text(advice), 2)
     printer.add_blank()
 
 

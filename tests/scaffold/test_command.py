@@ -152,7 +152,7 @@ def test_object_arrives_without_its_optional_link_to_an_invalid_row(trial: Trial
     output = " ".join(trial.run("init", "--no-extension").split())
 
     assert "2 of 3 objects will arrive" in output
-    assert "1 object is synced without" in output
+    assert "1 object has a link" in output
 
 
 def test_doctor_notices_a_new_custom_field_and_a_new_endpoint(trial: Trial) -> None:

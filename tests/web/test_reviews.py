@@ -43,15 +43,6 @@ async def test_review_explains_the_request_and_pages_its_changes(writable: Writa
     assert (found["matches"], rest["matches"], len(rest["changes"])) == (1, 60, 2)
 
 
-async def test_review_advises_how_to_decide_on_doubted_renames(writable: WritableSite) -> None:
-    plan = make_covered_plan("run-doubted", "run-doubted", [tag("red")])
-    await commit(writable.recording, plan, actor="ada", reason="")
-    await writable.recording.requested(plan, cause="reassigned_ids")
-    async with visitor(writable.server, Role.APPROVER) as user:
-        page = (await user.get("/bindings/1/runs/run-doubted/review")).text
-    assert "Approve if these objects were really renamed" in page
-
-
 async def test_large_reviews_take_turns_and_keep_no_other_page_waiting(
     writable: WritableSite, monkeypatch: pytest.MonkeyPatch
 ) -> None:

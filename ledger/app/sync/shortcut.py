@@ -270,7 +270,7 @@ class Shortcut:
         if self.options.full_extract or not saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at:
             return "a full read is due"
         if revisions.configuration != saved.revisions.configuration:
-            return "the configuration or the options have changed"
+            return "the last sync had another configuration or other options"
         if revisions.source != saved.revisions.source:
             return "the source has changed"
         if (

@@ -37,7 +37,7 @@ from ledger.plan.holds import label_cause
 from ledger.plan.masking import mask_result
 from ledger.plan.model import get_node_id
 from ledger.review.changes import format_diff
-from ledger.review.holds import group_by_cause, list_advice
+from ledger.review.holds import group_by_cause
 from ledger.store.ledger import Ledger
 from ledger.web.problems import ProblemDetails
 from ledger.web.service import get_service
@@ -338,7 +338,6 @@ def _create_environment() -> Environment:
         "format_command": format_command,
         "label_cause": label_cause,
         "group_by_cause": group_by_cause,
-        "list_advice": list_advice,
         "label_claim": label_claim,
         "list_sources": list_sources,
         "label_equal_values": label_equal_values,

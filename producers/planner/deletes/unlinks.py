@@ -82,7 +82,10 @@ def find_unlinks(
         delay = _IN_DOUBT if unlink.peer.id in doubted else delay_finder.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
-            reason = f"the link to {peer.short_label} stays. That {peer.kind} has left the source, but {delay.reason}"
+            reason = (
+                f"it stays linked to {peer.short_label} for now. "
+                f"That {peer.kind} is missing from the source, but {delay.reason}"
+            )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
             disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition
@@ -302,7 +305,7 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes the sentence "The port has left the source, but ..."."""
+    """Why a delete is not made. ``reason`` completes the sentence "The port is missing from the source, but ..."."""
 
     reason: str
     disposition: Disposition
@@ -312,7 +315,7 @@ class _Delay(NamedTuple):
 _IN_GRACE = _Delay("the prune_after setting delays its delete", "left_alone")
 _SCHEDULED = _Delay("only a scheduled sync, or a sync with --prune, deletes it", "left_alone")
 _BLOCKED = _Delay("a problem blocks its delete", "problem")
-_IN_DOUBT = _Delay("it may only have been renamed", "held")
+_IN_DOUBT = _Delay("a waiting request asks whether it was only renamed", "held")
 
 
 class _DelayFinder:

@@ -29,6 +29,7 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
+from ledger.core.text import format_sources
 from ledger.ownership.rules import decide_conflict
 from ledger.plan.claims import Claim
 from producers.errors import PlanningError
@@ -190,11 +191,11 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"wants to rename or delete that object in run {approval.run_id}"
+                change = f"wants to rename or delete in run {approval.run_id}"
                 advice = "sync that source first" if approval.lifted else "approve or merge that run first"
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "is about to rename that object"
+                change = "is about to rename"
                 advice = "correct the problems of that source first"
             else:
                 continue
@@ -202,10 +203,9 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} cannot be created yet, because an existing object has the same key. "
-                    f"Source '{source}' {change}.",
-                    next_action=f"if the row is a different object, {advice}. "
-                    "If it is the same object, sync with --force-conflicts",
+                    f"{row.label} has the same key as an existing object, which {format_sources(source)} {change}.",
+                    next_action=f"if this row is a new object, {advice}. "
+                    "If it is the existing object, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

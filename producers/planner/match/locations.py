@@ -43,7 +43,7 @@ _MIN_MOVED_OBJECTS = 2
 
 
 class Predecessor(NamedTuple):
-    """A dropped location that a new location may succeed, and what they share, such as "the same contents"."""
+    """A dropped location that a new location may succeed, with evidence such as "has the same contents as"."""
 
     node: NodeRecord
     evidence: str
@@ -76,14 +76,14 @@ class LocationMoves:
         for parent in renamed_parents:
             name = _build_local_name(row.ref, parent, self._matches.get_id(parent))
             for node in self._dropped_by_local_name.get(name, ()):
-                predecessors.append(Predecessor(node, "the same name, within a renamed location,"))
+                predecessors.append(Predecessor(node, "is in a renamed location, and has the same name as"))
         if predecessors:
             return predecessors
 
         min_objects = 1 if renamed_parents else _MIN_MOVED_OBJECTS
         for old_id, count in self._majorities.get(self._matches.get_id(row.ref), {}).items():
             if count >= min_objects:
-                predecessors.append(Predecessor(self._dropped[old_id], "the same contents"))
+                predecessors.append(Predecessor(self._dropped[old_id], "has the same contents as"))
         return predecessors
 
     @cached_property

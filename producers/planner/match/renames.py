@@ -206,7 +206,7 @@ def _hold_reassigned_ids(
             sign = f"an earlier sync suspected that the source has given these {kind} objects other ids"
         else:
             continue
-        hold = Hold(cause="reassigned_ids", reason=sign)
+        hold = Hold(cause="reassigned_ids", reason=f"{sign}. Approve only if these objects were really renamed")
         writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):
             deletes.setdefault(node.id, hold)

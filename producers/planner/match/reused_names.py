@@ -306,7 +306,10 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         kind, former_id = draft.row.kind, origins.get(draft.desired.id)
         if former_id is None:
             continue
-        reason = f"a new {kind} has the name of an earlier one, and would get the old object's values"
+        reason = (
+            f"a new {kind} has the name of an earlier one, and would get the old object's values. "
+            "If that is wrong, correct the names in the source"
+        )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
         if matches.get_row(former_id) is None:  # Until the move, the former node's claim must remember the row.

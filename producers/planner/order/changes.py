@@ -296,8 +296,8 @@ def _diagnose_cycle(
             error = InvalidRowError(
                 f"{draft.row.label} is one of {len(cycle):,} objects that would swap their names. "
                 "Infrahub cannot do that in one step.",
-                next_action="if these objects were really renamed, give one of them a temporary name in Infrahub. "
-                "Otherwise reject the request to rename them",
+                next_action="if these objects were really renamed, give one of them a temporary name or number "
+                "in Infrahub. Otherwise reject the waiting renames",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)

@@ -27,7 +27,8 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        hold = Hold(cause="source_changed", reason=f"{changed_settings}, and some objects are now missing")
+        reason = f"{changed_settings}, and some objects are now missing. Check that they are really gone"
+        hold = Hold(cause="source_changed", reason=reason)
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:
             is_removal = change.cascade or change.starts_grace_period

@@ -156,8 +156,8 @@ def _find_rival(context: PlanningContext, operations: Sequence[PlannedOperation]
     return None
 
 
-# The rules for skipping. Each returns its reasons by target, as the rest of a sentence about the change. Whatever is
-# not ``in_held_plan`` is in the safe plan.
+# The rules for skipping. Each returns its reasons by target, in the form that ``skip_with_dependents`` takes. Whatever
+# is not ``in_held_plan`` is in the safe plan.
 
 
 def _skip_contested_deletes(context: PlanningContext, content: PlanContent) -> dict[TargetId, str]:

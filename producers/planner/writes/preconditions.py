@@ -143,6 +143,10 @@ class _Reporter:
         """Return whether a field is the list of a cable's ports."""
         return name in draft.desired.kind.relationships and self._composition.has_cable_ends(draft.row.kind, name)
 
+    def has_row(self, object_id: ObjectId) -> bool:
+        """Return whether this source has a row for an object."""
+        return object_id in self._objects
+
     def describe(self, object_id: ObjectId) -> str:
         """Return the name of an object for use in an error about a different object."""
         if item := self._objects.get(object_id):
@@ -268,15 +272,15 @@ def _report_full_end(end: LimitedEnd, reporter: _Reporter) -> None:
     advice = "correct this row, or remove the other link first"
     if not end.peer_maps_end and len(end.additions) == 1:
         advice = f"{advice}. To let the sync move such links, map the {name} of the linked object instead"
-    cable_advice = (
-        "correct the port, or remove the other cable from its source or from Infrahub. "
-        "A cable without a row is deleted only after the other faulty rows of cables are corrected"
-    )
     first, second = sorted(end.final_holders)[:2]
     for addition in end.additions.values():
-        other = reporter.describe(second if addition.object_id == first else first)
+        other_id = second if addition.object_id == first else first
+        other = reporter.describe(other_id)
         draft, field = addition.draft, addition.own_end.name
         if reporter.is_cable_end(draft, field):
+            cable_advice = "correct the port, or remove the other cable from its source or from Infrahub"
+            if not reporter.has_row(other_id):
+                cable_advice += ". If you have removed its row already, first correct the other problems with cables"
             reporter.add_error(draft, field, "has a taken peer", f"{peer} is also used by {other}", cable_advice)
         else:
             problem = f"{peer} can have only {limit}, and is also linked to {other}"

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 
 from ledger.app.settings import Subject
 from ledger.app.worker.notifications.outbox import Notification, RunFailure, RunKey
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import format_count, join_reasons, shorten_text
 from ledger.database.log import BindingRow
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
@@ -40,7 +40,7 @@ def describe_request(row: BindingRow, approval: Approval, run: Run | None) -> No
     """Return the message for a run that waits for approval."""
     title = f"{_escape_markup(run.title)}. " if run else ""
     labels = ", ".join(dict.fromkeys(hold.label for hold in approval.request.holds))
-    reasons = _escape_markup("; ".join(approval.request.reasons))
+    reasons = _escape_markup(join_reasons(approval.request.reasons))
     return Notification(
         subject="approval_needed",
         about=approval.request.source,
