@@ -1125,7 +1125,14 @@ MUTANTS = (
         "producers/planner/match/suspected_renames.py",
         "kept.add(cable.id)",
         "pass",
-        "tests/deletes/test_cables.py::test_cable_that_is_named_after_a_renamed_switch_is_not_replaced_unasked",
+        "tests/planner/test_templates.py::test_cable_stays_until_the_port_that_it_is_repatched_to_comes_from_a_template",
+    ),
+    Mutant(
+        "sheet: a typo in a row deletes its cable",
+        "producers/planner/match/skipped.py",
+        "node_ids |= _find_cables_on_named_ports(context, matches, problems)",
+        "pass",
+        "tests/scaffold/test_cable_sheets.py::test_edits_of_a_sheet_keep_the_cables_that_they_should",
     ),
     Mutant(
         "sheet: a nameless row protects a switch, but not its ports",

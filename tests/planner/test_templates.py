@@ -58,7 +58,8 @@ TEMPLATE = kind(
 )
 NODES = [
     kind("Host", [NAME, attribute("note")], [*HOST_LINKS, *components("Port", "Fan")], hfid=BY_NAME),
-    part("Port", "Host", *components("Lane")),
+    part("Port", "Host", *components("Lane"), relationship("cable", "LabCable", "ends")),
+    kind("Cable", [NAME], [relationship("ends", "LabPort", "ends", cardinality="many")], hfid=BY_NAME),
     part("Lane", "Port"),
     part("Fan", "Host", has_hfid=False),
     kind("Address", [NAME], ADDRESS_LINKS, hfid=BY_NAME),
@@ -163,6 +164,27 @@ async def test_row_follows_the_prune_of_a_component_template(lab: DocumentLab) -
     deletes = [item for item in read_saved_plan(run.run_dir).operations if item.is_executed_delete]
     (create,) = (item for item in read_saved_plan(run.run_dir).operations if item.action == "create")
     assert [item.tier < create.tier for item in deletes] == [True]
+
+
+async def test_cable_stays_until_the_port_that_it_is_repatched_to_comes_from_a_template(lab: DocumentLab) -> None:
+    ports = entry("LabPort", "ports", ["host", "name"], mapped("name"), mapped("host", reference="LabHost"))
+    cables = entry("LabCable", "cables", ["name"], mapped("name"), mapped("ends", reference="LabPort"))
+    rows: Rows = {
+        "hosts": [{"name": name, "template": None} for name in "ab"],
+        "ports": [{"name": "e1", "host": name} for name in "ab"],
+        "cables": [{"name": "a-b", "ends": ["a__e1", "b__e1"]}],
+    }
+    await lab.apply(await lab.pipeline.plan(rows, [HOSTS, ports, cables], ownership=await lab.read_ownership()))
+
+    rows = {
+        "hosts": [*rows["hosts"], {"name": "h", "template": "t"}],
+        "ports": rows["ports"],
+        "cables": [{"name": "a-h", "ends": ["a__e1", "h__e1"]}],
+    }
+    run = await lab.pipeline.plan(rows, [HOSTS, ports, cables], ownership=await lab.read_ownership(), prune=True)
+    assert list_tiers(run) == [{"create LabHost"}]
+    assert run.held is None
+    assert run.needs_second_pass
 
 
 async def test_object_is_not_created_from_a_template_with_an_invalid_row(lab: DocumentLab) -> None:
