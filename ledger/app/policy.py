@@ -39,8 +39,8 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
         overrides.pop("precedence", None)
     for name in recorded.list_differences(overrides):
         context.reporter.warning(
-            f"The setting {name} differs from the policy recorded in the ledger. "
-            "The recorded policy applies until a worker starts with these settings."
+            f"Your setting {name} is not in force yet, because the ledger has recorded another value. "
+            "The setting takes effect once `apply-ledger up` or another worker has started with it."
         )
     return recorded
 

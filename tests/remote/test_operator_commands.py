@@ -35,7 +35,7 @@ NAMES = {
     r" +": " ",
 }
 TIMING = re.compile(
-    r"^(.* applies this run\.|Waiting |[a-z][\w ]*: \d.* (object|operation|row)s?(,|$)).*\n", re.MULTILINE
+    r"^(.* handles this run\.|Waiting |[a-z][\w ]*: \d.* (object|operation|row)s?(,|$)).*\n", re.MULTILINE
 )
 """The notices and progress lines that depend on the speed of the worker."""
 

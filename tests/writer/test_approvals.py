@@ -94,7 +94,7 @@ def get_note(lab: Lab) -> str:
             {"deletes": {"except": ["LabHots"]}},
             hosts(a="1"),
             PRUNE,
-            ["it deletes 1 object. Deletes of LabHots are exempt, and not counted"],
+            ["it deletes 1 object that is not exempt from approval"],
         ),
         ({"deletes": {"except": ["LabHost"]}, "kinds": ["LabHost"]}, hosts(a="1"), PRUNE, ["it changes LabHost"]),
         ({"deletes": True, "more_than": 1}, hosts(a="2"), {}, None),

@@ -104,13 +104,13 @@ class RunWaiter:
         # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
         worker = await self.ledger.workers.find(writer.binding)
         if worker is not None:
-            self._notify(f"The worker on {worker.host} applies this run.")
+            self._notify(f"The worker on {worker.host} handles this run.")
             return False
         try:
             outcome = await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
         except LeaseHeldError as error:
             if "host" in error.facts:
-                notice = f"A process on {error.facts['host']} (running since {error.facts['since']}) applies this run."
+                notice = f"A process on {error.facts['host']} (running since {error.facts['since']}) handles this run."
                 self._notify(notice, f" If that process stops, this one takes over in {error.facts['seconds']:.0f} s.")
             return False
         except (FencedError, LeaseLostError, LeaseExpiringError) as error:
