@@ -315,7 +315,7 @@ class _Delay(NamedTuple):
 _IN_GRACE = _Delay("the prune_after setting delays its delete", "left_alone")
 _SCHEDULED = _Delay("only a scheduled sync, or a sync with --prune, deletes it", "left_alone")
 _BLOCKED = _Delay("a problem blocks its delete", "problem")
-_IN_DOUBT = _Delay("a waiting request asks whether it was only renamed", "held")
+_IN_DOUBT = _Delay("it may only have been renamed, which a person must confirm", "held")
 
 
 class _DelayFinder:
