@@ -502,7 +502,7 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
             "Later syncs will skip these changes. "
-            f"To lift the rejection, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`."
+            f"To let the next sync plan them again, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`."
         )
     if approval.remainder:
         stderr.print(

@@ -128,7 +128,9 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
         delete = "that delete" if len(items) == 1 else "those deletes"
         if is_part:
             delete = "the delete of the whole object"
-        clauses.append(f"it deletes {', '.join(names)}, although user '{keeper}' rejected {delete} in run {run_id}")
+        clauses.append(
+            f"it would delete {', '.join(names)}. User '{keeper}' rejected {delete} earlier, in run {run_id}"
+        )
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
     return Hold(cause="approval_rule", reason=join_reasons(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
 

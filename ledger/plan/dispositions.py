@@ -14,6 +14,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import Literal, get_args
 
+from ledger.core.text import format_count
+
 Disposition = Literal["problem", "rejected", "held", "left_alone"]
 DISPOSITIONS: tuple[Disposition, ...] = get_args(Disposition)
 """Ordered by how much attention each needs."""
@@ -40,7 +42,9 @@ def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, witho
         without_row: The number of recorded deletes, whose objects are left alone too.
     """
     totals = []
-    labels: dict[Disposition, str] = {"held": "waiting", "rejected": "rejected", "problem": "with a problem"}
+    if waiting := skipped.get("held"):  # These wait in another request, whether or not this plan waits too.
+        totals.append(f"{format_count(waiting, 'other change')} waiting")
+    labels: dict[Disposition, str] = {"rejected": "rejected", "problem": "with a problem"}
     for disposition, label in labels.items():
         if skipped.get(disposition):
             totals.append(f"{skipped[disposition]:,} {label}")

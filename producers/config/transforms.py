@@ -375,15 +375,16 @@ def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: 
             next_action="correct the expression, or filter out the rows that it cannot handle",
         )
     return InvalidRowError(
-        f"The mapping cannot compute {transform.field!r}, and the row has {nulls}. The transform failed: {error}.",
+        f"The transform of {transform.field!r} failed, probably because this row has {nulls}. The error was: {error}.",
         next_action="fill in the blank cell in the source, or make the transform handle blank cells",
     )
 
 
 def _describe_null_inputs(transform: CompiledTransform, row: Mapping[str, Any]) -> str:
-    """Return a text such as "no rack and no role", or an empty text if no input is blank."""
+    """Return a text such as "a blank 'rack' and a blank 'role'", or an empty text if no input is blank."""
     paths = sorted(transform.columns | transform.dotted_paths)
-    return " and ".join(f"no {escape_text(path)}" for path in paths if is_blank(find_value(row, split_path(path))))
+    blank_paths = [path for path in paths if is_blank(find_value(row, split_path(path)))]
+    return " and ".join(f"a blank '{escape_text(path)}'" for path in blank_paths)
 
 
 def omit_unknown_results(

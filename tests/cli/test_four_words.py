@@ -25,7 +25,7 @@ def test_plan_names_each_change_that_it_does_not_apply(cli: CommandLine) -> None
     output = cli.expect(7, *SYNC, "--prune", "--continue-on-error")
     assert f"Waiting (1)\n  ! BuiltinTag 'g': this change already waits in run {waiting}" in output
     assert "Rejected (3)\n  ! BuiltinTag 'h': this delete was rejected by" in output
-    assert "1 to create, 1 waiting, 3 rejected, 2 with a problem, 5 unchanged." in output
+    assert "1 to create, 1 other change waiting, 3 rejected, 2 with a problem, 5 unchanged." in output
 
 
 def test_total_of_what_is_left_alone_gives_its_reasons() -> None:

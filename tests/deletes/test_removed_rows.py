@@ -32,7 +32,7 @@ async def test_row_without_a_name_delays_the_delete_of_a_whole_switch(sheets: Sh
 async def test_every_pass_names_a_switch_that_stays_for_the_rows_of_its_ports(sheets: Sheets, context: Context) -> None:
     await sheets.sync()
     sheets.remove("SN3")
-    expected = "LabDevice 'sw3' stays, because ports row 4 still refers to it (LabPort.device)"
+    expected = "LabDevice 'sw3' stays, because ports row 4 still refers to it"
 
     results = [await sheets.sync() for _ in range(3)]
     sheets.replace("to isp1", "to isp2")

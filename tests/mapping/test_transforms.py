@@ -103,7 +103,7 @@ def test_null_that_is_joined_into_text_fails_its_row(expression: str) -> None:
     [("'core' in role | lower", "role"), ("role.split('-')", "role"), ("rack.height > 40", "rack.height")],
 )
 def test_expression_that_fails_on_a_null_names_the_column(expression: str, column: str) -> None:
-    with pytest.raises(InvalidRowError, match=f"has no {column} "):
+    with pytest.raises(InvalidRowError, match=f"a blank .{column}."):
         _transform({"role": None, "rack": {"height": None}}, ("result", "{{ " + expression + " }}"))
 
 

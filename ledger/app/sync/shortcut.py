@@ -270,7 +270,7 @@ class Shortcut:
         if self.options.full_extract or not saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at:
             return "a full read is due"
         if revisions.configuration != saved.revisions.configuration:
-            return "the last sync had another configuration or other options"
+            return "the configuration or the options differ from those of the last sync"
         if revisions.source != saved.revisions.source:
             return "the source has changed"
         if (
@@ -280,7 +280,7 @@ class Shortcut:
             return "Infrahub has changed"
         rules = saved.build_rules(watch.schema)
         if await self._has_ledger_changed(saved, revisions, rules) or await self._has_request_ended(saved.plan):
-            return "the ledger has changed"
+            return "the ledger has new entries"
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
             return "a Proposed Change or a branch was merged, closed or deleted"

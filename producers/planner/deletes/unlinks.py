@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"it stays linked to {peer.short_label} for now. "
-                f"That {peer.kind} is missing from the source, but {delay.reason}"
+                f"the link to {peer.short_label} is not removed yet. "
+                f"That {peer.kind} has left the source, but {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -305,17 +305,17 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes the sentence "The port is missing from the source, but ..."."""
+    """Why a delete is not made. ``reason`` completes the sentence "The port has left the source, but ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay("the prune_after setting delays its delete", "left_alone")
-_SCHEDULED = _Delay("only a scheduled sync, or a sync with --prune, deletes it", "left_alone")
-_BLOCKED = _Delay("a problem blocks its delete", "problem")
-_IN_DOUBT = _Delay("it may only have been renamed, which a person must confirm", "held")
+_IN_GRACE = _Delay("stays in Infrahub until the prune_after period is over", "left_alone")
+_SCHEDULED = _Delay("is deleted only by a scheduled sync, or by a sync with --prune", "left_alone")
+_BLOCKED = _Delay("cannot be deleted until the reported problems are fixed", "problem")
+_IN_DOUBT = _Delay("may have been renamed. A person must decide on that rename first", "held")
 
 
 class _DelayFinder:

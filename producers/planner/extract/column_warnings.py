@@ -56,10 +56,11 @@ class ColumnCheck:
             if not self._has_rows or mapped.name in self._present_fields:
                 continue
             if columns := _list_expected_columns(self._entry, mapped):
+                names = " or ".join(f"'{column}'" for column in columns)
                 yield (
-                    f"No row of {self._entry.row_set} has the column {' or '.join(columns)}, "
+                    f"No row of {self._entry.row_set} has the column {names}, "
                     f"so {self._entry.kind}.{mapped.name} is not synced. "
-                    f"Restore the column, or correct its name in the mapping (schema_mapping.{self._entry.index})"
+                    f"Restore the column, or correct its name in entry {self._entry.index + 1} of the mapping"
                 )
 
     def warn_about_secrets(self) -> Iterator[str]:

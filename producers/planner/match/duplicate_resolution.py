@@ -191,11 +191,15 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"wants to rename or delete that object, in run {approval.run_id}"
-                advice = "sync that source first" if approval.lifted else "approve or merge that run first"
+                change = f"is about to rename or delete (run {approval.run_id})"
+                advice = (
+                    "sync that source first"
+                    if approval.lifted
+                    else "approve that run or merge its Proposed Change first"
+                )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "is about to rename that object"
+                change = "is about to rename"
                 advice = "correct the problems of that source first"
             else:
                 continue
@@ -203,10 +207,10 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} has the same key as an object in Infrahub. "
-                    f"However, {format_sources(source)} {change}.",
-                    next_action=f"if this row describes a different object, {advice}. "
-                    "If the row describes the same object, sync with --force-conflicts",
+                    f"{row.label} cannot be synced yet. Its key still belongs to an object "
+                    f"that {format_sources(source)} {change}.",
+                    next_action=f"if the row is a new object, {advice}. "
+                    "If the row is that same object, sync with --force-conflicts to take it over",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

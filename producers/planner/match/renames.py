@@ -35,6 +35,8 @@ from producers.planner.problems import Problems
 MIN_MASS_RENAMES = 10
 """The minimum number of renames at which renaming most objects of a kind is held, even if all keys are new."""
 
+_DOUBT_ADVICE = "The source's ids may now stand for other objects. Approve only if the renames are real"
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Rename:
@@ -195,18 +197,18 @@ def _hold_reassigned_ids(
         if any(node.id in unrecorded for node in (rename.node, *rename.holders)):
             sign = f"some {kind} objects would be renamed again, although their earlier renames were rejected"
         elif issuer != context.sync.issuer and IssuedIds(kind, issuer) not in former_addresses:
-            sign = "the source's address or id_column has changed, so its ids may now stand for other objects"
+            sign = "the source's address or id_column has changed"
         elif mass_rename:
             sign = mass_rename
         elif _is_in_chain(matches, rename):
-            sign = f"the source may have changed its ids: some {kind} objects would take each other's names"
+            sign = f"some {kind} objects would take each other's names"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = f"the source may be reusing ids: a removed {kind} has returned with another name"
+            sign = f"the id of a removed {kind} is back in the source, with a different name"
         elif rename.node.id in undecided:
-            sign = f"an earlier sync suspected that the source has given these {kind} objects other ids"
+            sign = f"an earlier sync already doubted the renames of these {kind} objects"
         else:
             continue
-        hold = Hold(cause="reassigned_ids", reason=f"{sign}. Approve only if these objects were really renamed")
+        hold = Hold(cause="reassigned_ids", reason=f"{sign}. {_DOUBT_ADVICE}")
         writes[rename.row.record] = hold
         for node in (rename.node, *rename.holders):
             deletes.setdefault(node.id, hold)
@@ -243,7 +245,7 @@ def _explain_mass_rename(
         is_majority = 2 * count > tracked[kind]
         if is_many and is_majority:
             share = f"{count:,} of {tracked[kind]:,} {kind} objects"
-            return f"the source may have been rebuilt with new ids: {share} would be renamed"
+            return f"{share} would be renamed at once"
     return None
 
 

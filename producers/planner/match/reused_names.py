@@ -174,14 +174,14 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {}
     for record, node in former_nodes.items():
-        by_position[record.position] = f"{node.short_label} still has its old name in {record.location}."
+        by_position[record.position] = f"The object in {record.location} was renamed, and is now {node.short_label}."
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
     if omitted := len(by_position) - len(examples):
         examples.append(f"Not listed: {format_count(omitted, 'more row')}.")
     rows = format_count(len(by_position), "outdated row")
-    return [f"The source has {rows}. {' '.join(examples)} Write the new name there."]
+    return [f"The source has {rows}. {' '.join(examples)} Update the name in the source."]
 
 
 async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter: ProgressReporter) -> ComputedPlan:
@@ -307,8 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a new {kind} has the name of an earlier one, and would get the old object's values. "
-            "If that is wrong, correct the names in the source"
+            f"a new {kind} reuses the name of an old one. If you approve, the new object gets the old object's values. "
+            "If it should not, correct the names in the source"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

@@ -294,10 +294,9 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
             error = InvalidRowError(
-                f"{draft.row.label} is one of {len(cycle):,} objects that would swap their names. "
-                "Infrahub cannot do that in one step.",
-                next_action="if these objects were really renamed, give one of them a temporary name or number "
-                "in Infrahub. Otherwise reject the waiting renames",
+                f"{draft.row.label} would swap its key with another object. Infrahub cannot do that in one step.",
+                next_action="if the swap is intended, first give one of the objects a temporary key in Infrahub. "
+                "If it is not, reject the request that asks about these renames",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)

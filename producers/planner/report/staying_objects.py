@@ -93,7 +93,7 @@ def _explain_reference(node: NodeRecord, referrer: Referrer) -> _Explanation:
     target = "it" if referrer.peer.id == node.id else f"its {referrer.peer.short_label}"
     return _Explanation(
         node,
-        reason=f"{referrer.record.location} still refers to {target} ({referrer.path})",
+        reason=f"{referrer.record.location} still refers to {target}",
         remedy="To retire such an object, remove or correct every row that refers to it. To keep it, restore its row.",
     )
 

@@ -30,7 +30,7 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.operations import build_operation
 
-_REASON = "restores the links that a failed run removed"
+_REASON = "this change restores the links that a failed run removed"
 _POSTPONED = "waits for the next sync, because this sync first restores the links that a failed run removed"
 
 

@@ -40,7 +40,10 @@ from producers.planner.request import PlanRequest
 _MAX_ORDERED = 10
 """The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
-_RETRY_ADVICE = "A later sync will try again. To retry now, run `sync` without --yes, or run `syncs trigger`"
+_RETRY_ADVICE = (
+    "A later sync will try again. To retry now, run `apply-ledger syncs trigger`, "
+    "or run `apply-ledger sync` interactively (without --yes)"
+)
 
 
 @dataclass(frozen=True, slots=True)
