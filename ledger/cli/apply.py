@@ -502,7 +502,8 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
             "Later syncs will skip these changes. "
-            f"To let the next sync plan them again, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`."
+            f"To lift the rejection, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`. "
+            "That command writes nothing to Infrahub."
         )
     if approval.remainder:
         stderr.print(

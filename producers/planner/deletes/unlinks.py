@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"the link to {peer.short_label} is not removed yet. "
-                f"That {peer.kind} has left the source, but {delay.reason}"
+                f"it stays attached to {peer.short_label} for now. "
+                f"The source no longer has that {peer.kind}, but {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -305,17 +305,17 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes the sentence "The port has left the source, but ..."."""
+    """Why a delete is not made. ``reason`` completes "The source no longer has that port, but ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay("stays in Infrahub until the prune_after period is over", "left_alone")
-_SCHEDULED = _Delay("is deleted only by a scheduled sync, or by a sync with --prune", "left_alone")
-_BLOCKED = _Delay("cannot be deleted until the reported problems are fixed", "problem")
-_IN_DOUBT = _Delay("may have been renamed. A person must decide on that rename first", "held")
+_IN_GRACE = _Delay("the prune_after period is not over yet", "left_alone")
+_SCHEDULED = _Delay("only a scheduled sync, or a sync with --prune, deletes it", "left_alone")
+_BLOCKED = _Delay("you must first fix what is listed under Problems", "problem")
+_IN_DOUBT = _Delay("a person must first decide whether it was only renamed", "held")
 
 
 class _DelayFinder:

@@ -174,14 +174,14 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {}
     for record, node in former_nodes.items():
-        by_position[record.position] = f"The object in {record.location} was renamed, and is now {node.short_label}."
+        by_position[record.position] = f"{record.label} has been renamed in Infrahub, to {node.short_label}."
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
     if omitted := len(by_position) - len(examples):
         examples.append(f"Not listed: {format_count(omitted, 'more row')}.")
     rows = format_count(len(by_position), "outdated row")
-    return [f"The source has {rows}. {' '.join(examples)} Update the name in the source."]
+    return [f"The source has {rows}. {' '.join(examples)} Use Infrahub's names in the source."]
 
 
 async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter: ProgressReporter) -> ComputedPlan:

@@ -27,7 +27,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        reason = f"{changed_settings}, and some objects are now missing. Check that they are really gone"
+        reason = f"{changed_settings}. Some objects are now missing from the source. Check that they are really gone"
         hold = Hold(cause="source_changed", reason=reason)
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:

@@ -183,7 +183,8 @@ def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dic
 
 def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Skip the writes of the safe plan. Its claims need no proposal, so they do not wait."""
-    return dict.fromkeys(content.written_targets - in_held_plan, "waits for the next Proposed Change")
+    reason = "waits for the next Proposed Change, which a sync opens once the current one is merged or closed"
+    return dict.fromkeys(content.written_targets - in_held_plan, reason)
 
 
 def _skip_until_merged(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
