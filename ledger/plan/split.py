@@ -107,7 +107,7 @@ def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) ->
     sentences = {}
     for dependent, prerequisite in find_dependents(content.changes, reasons).items():
         name = names.get(prerequisite, prerequisite)
-        sentences[dependent] = f"{name} must change first. That change {reasons[prerequisite]}"
+        sentences[dependent] = f"it depends on {name}, whose change {reasons[prerequisite]}"
     return sentences
 
 

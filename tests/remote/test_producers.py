@@ -325,7 +325,7 @@ def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     store.delete(old_id, branch=branch)
     store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
     review = " ".join(remote.expect(0, "plan", "--config-file", path).split())
-    assert "would get the old object's values" in review
+    assert "the old object's values" in review
     assert "correct the names in the source" in review
 
 

@@ -307,8 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a new {kind} reuses the name of an old one. If you approve, the new object gets the old object's values. "
-            "If it should not, correct the names in the source"
+            f"a new {kind} has replaced one of the same name, but the row still has the old object's values. "
+            "Approve to write those values to the new object, or correct the row"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
