@@ -199,7 +199,7 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
     run = await prune(lab, empty(inventory))
     assert list_writes(run) == ["delete free"]
     assert get_blocked(run) == {
-        "h": "its part LabCard 'manual' does not belong to source 'a'",
+        "h": "that would also delete LabCard 'manual', which does not belong to source 'a'",
         "c": "it is part of LabHost 'h', which cannot be deleted",
         "t": "LabHost 'h' still links to it (field tags)",
     }
@@ -210,7 +210,9 @@ async def test_foreign_child_blocks_its_parent_and_what_that_needs(lab: Lab) -> 
 async def test_claim_of_another_source_blocks_the_cascade(lab: Lab) -> None:
     await load(lab, HOST)
     await load(lab, {"Card": {"c": {}}}, "b")
-    assert get_blocked(await prune(lab, empty(HOST))) == {"h": "its part LabCard 'c' is still used by source 'b'"}
+    assert get_blocked(await prune(lab, empty(HOST))) == {
+        "h": "that would also delete LabCard 'c', which is still used by source 'b'"
+    }
 
 
 @pytest.mark.slow
@@ -232,7 +234,7 @@ async def test_agnostic_kind_is_pruned_only_on_the_default_branch(lab: Lab, tmp_
 async def test_child_that_moves_away_survives_unless_its_row_is_skipped(lab: Lab) -> None:
     await load(lab, HOST)
     run = await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g", "mtu": "x"}}}, continue_on_error=True)
-    assert get_blocked(run) == {"h": "its part LabCard 'c' may still be in the source"}
+    assert get_blocked(run) == {"h": "that would also delete LabCard 'c', which may still be in the source"}
     assert list_writes(await prune(lab, {"Host": {"g": {}}, "Card": {"c": {"host": "g"}}})) == ["update c", "delete h"]
 
 

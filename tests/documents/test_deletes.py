@@ -113,7 +113,7 @@ async def test_reconcile_spares_what_other_operations_match(lab: DocumentLab) ->
 async def test_reconcile_does_not_cascade_to_a_matched_object(lab: DocumentLab) -> None:
     await lab.run(upsert("Host", "a"), upsert("Port", p={"host": "#a"}, q={"host": "#a"}))
     (message,) = await lab.refuse(reconcile("Host"), upsert("Port", p={"host": "a"}))
-    assert "(plan reference #p) is matched" in message
+    assert "(plan reference #p), which is matched by this plan" in message
     await lab.converge(reconcile("Host", "b"), upsert("Port", on=["name"], p={"host": "#b"}))
     assert (lab.list_names("Host"), lab.list_names("Port")) == (["b"], ["p"])
 

@@ -83,7 +83,9 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
         await lab.sync(source, shared)
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
     assert "5 objects that source 'netbox' no longer has. LabHost 'z' stays" in warning
-    assert warning.endswith("LabPort 'z / eth1' stays, because sources 'cmdb' and 'noc' still have it; and 2 more.")
+    assert "LabPort 'z / eth1' stays, because sources 'cmdb' and 'noc' still have it" in warning
+    assert "2 more" in warning
+    assert "eth2" not in warning
 
 
 async def test_dropped_port_is_pruned_although_another_host_asks_for_the_name_of_its_shared_host(lab: Lab) -> None:

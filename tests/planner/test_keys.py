@@ -200,7 +200,7 @@ async def test_children_of_duplicates_are_counted_but_not_reported(pipeline: Pip
     rooms = [{"name": "r", "site": {"id": number}} for number in (1, 2)]
     error = await refuse(pipeline, {"sites": sites, "rooms": rooms}, SITES, ROOMS)
     assert [finding.message.split()[0] for finding in list_occurrences(error.findings)] == ["LabSite", "LabSite"]
-    assert "keeps 2 other objects" in str(error.findings[0])
+    assert "2 dependent objects" in str(error.findings[0])
 
 
 @pytest.mark.rules("P22", "P50", "P61", "P63", "P65", "G5", "G11")

@@ -111,7 +111,7 @@ async def test_difference_that_infrahub_would_ignore_is_a_problem(pipeline: Pipe
     assert run.counts == {"create": 0, "update": 0, "remove": 0, "skip": 2, "none": 1}
     [problem] = run.findings
     assert problem.count == 2
-    assert "will still differ from the source: settings" in problem.message
+    assert "will still differ from the source: its settings" in problem.message
 
 
 @pytest.mark.rules("A14", "G1")

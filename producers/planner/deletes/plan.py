@@ -128,8 +128,8 @@ def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: st
     namespace = context.destination.default_namespace
     if namespace is not None and node_id == namespace.id:
         return "is the default namespace"
-    if node_id not in graph.objects:  # It was not read with the cascade, so a draft links it in.
-        return "is added by this plan"
+    if node_id not in graph.objects:  # It was not read with the cascade, so a draft links it in. "It" is the root.
+        return "is added to it by this plan"
     return None
 
 
@@ -282,7 +282,7 @@ def _list_blockers(graph: DeleteGraph, cascade: Cascade, deleted_ids: Set[str], 
     for member in graph.omit_derived(cascade):  # Nobody owns an artifact, so there is no reason to keep one.
         reason = graph.refused.get(member) or explain_kept(member)
         if reason:
-            subject = "it" if member == root else f"its part {graph.get_label(member)}"
+            subject = "it" if member == root else f"that would also delete {graph.get_label(member)}, which"
             blockers.append(f"{subject} {reason}")
     references = [link for link in graph.find_references(cascade) if link.holder.id not in deleted_ids]
     return blockers + sorted(_describe_reference(graph, root, link) for link in references)
@@ -290,8 +290,11 @@ def _list_blockers(graph: DeleteGraph, cascade: Cascade, deleted_ids: Set[str], 
 
 def _describe_reference(graph: DeleteGraph, root: str, link: Link) -> str:
     holder = graph.get_label(link.holder.id)
-    target = "it" if link.peer.id == root else f"its part {graph.get_label(link.peer.id)}"
-    return f"{holder} still links to {target} (field {link.field})"
+    if link.peer.id == root:
+        return f"{holder} still links to it (field {link.field})"
+    return (
+        f"that would also delete {graph.get_label(link.peer.id)}, and {holder} still links to it (field {link.field})"
+    )
 
 
 def _join_blockers(blockers: Sequence[str]) -> str:
