@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import html
 import json
 import logging
 import os
@@ -377,7 +378,7 @@ async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, p
         for role, text in ((Role.OPERATOR, warning), (Role.READER, "The last sync had warnings.")):
             async with visitor(server, role) as user:
                 assert "1 warning" in (await user.get("/")).text
-                assert text in (await user.get(f"/syncs/{NAME}")).text
+                assert text in html.unescape((await user.get(f"/syncs/{NAME}")).text)
     site.write()
     assert (await site.sync()).warnings == ()
 
