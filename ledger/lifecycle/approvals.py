@@ -224,7 +224,7 @@ class Approval(BaseModel):
         decision = self.decision
         who = f'{decision.principal.name} ("{shorten_text(decision.reason)}")' if decision else "nobody"
         command = f"apply-ledger approve {self.run_id} --reason TEXT --yes"
-        return f"rejected by {who}. To lift the rejection, run `{command}`. That command writes nothing to Infrahub"
+        return f"rejected by {who}. To lift the rejection, run `{command}`, and then sync again"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this request is untried and has the same changes, so that no new request is needed."""
