@@ -42,7 +42,9 @@ def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, witho
         without_row: The number of recorded deletes, whose objects are left alone too.
     """
     totals = []
-    if waiting := skipped.get("held"):  # These wait in another request, whether or not this plan waits too.
+    # These changes are not part of this plan. "Other" distinguishes them from the plan's own, which may wait too.
+    waiting = skipped.get("held", 0)
+    if waiting:
         totals.append(f"{format_count(waiting, 'other change')} waiting")
     labels: dict[Disposition, str] = {"rejected": "rejected", "problem": "with a problem"}
     for disposition, label in labels.items():

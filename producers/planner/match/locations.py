@@ -43,7 +43,7 @@ _MIN_MOVED_OBJECTS = 2
 
 
 class Predecessor(NamedTuple):
-    """A dropped location that a new location may succeed, with evidence such as "contains the same objects as"."""
+    """A dropped location that a new location may succeed, with the evidence as a phrase for messages."""
 
     node: NodeRecord
     evidence: str
@@ -83,7 +83,7 @@ class LocationMoves:
         min_objects = 1 if renamed_parents else _MIN_MOVED_OBJECTS
         for old_id, count in self._majorities.get(self._matches.get_id(row.ref), {}).items():
             if count >= min_objects:
-                predecessors.append(Predecessor(self._dropped[old_id], "contains the same objects as"))
+                predecessors.append(Predecessor(self._dropped[old_id], "contains mostly the same objects as"))
         return predecessors
 
     @cached_property

@@ -41,7 +41,7 @@ _MAX_ORDERED = 10
 """The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
 _RETRY_ADVICE = (
-    "A later sync will try again. To retry now, run `apply-ledger syncs trigger`, "
+    "A later sync will try again. To retry now, run `apply-ledger syncs trigger NAME`, "
     "or run `apply-ledger sync` interactively (without --yes)"
 )
 
