@@ -177,7 +177,7 @@ class Context:
                 # A command that runs in the wrong folder misses the team's settings, and so their approval rules.
                 self.reporter.info(
                     f"Created a new ledger in {status.folder}. "
-                    "To use an existing ledger instead, name its settings file with `apply-ledger --config FILE`."
+                    "To use an existing ledger instead, pass its settings file with `apply-ledger --config FILE`."
                 )
         return self._database.embedded_dsns
 

@@ -502,8 +502,8 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
             "Later syncs will skip these changes. "
-            f"To lift the rejection, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`, "
-            "and then sync again."
+            f"If they should go ahead after all, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`, "
+            "and sync again."
         )
     if approval.remainder:
         stderr.print(

@@ -352,14 +352,12 @@ def _print_changes(changes: Sequence[FieldChange], previous: LoggedRun | None, *
 
 def _print_origin(change: FieldChange, *, verbose: bool) -> None:
     print_line(f"Run {change.run_id} of source {change.source} on {change.url} [{change.branch}]", "bold")
-    print_line(f"Submitted by {change.committer}")
-    approval_reason = f": {change.approval_reason}" if change.approval_reason else ""
+    print_line(f"Submitted by {change.committer}{_format_reason(change.reason)}")
+    approval_reason = _format_reason(change.approval_reason)
     if change.approver:
         print_line(f"Approved by {change.approver}{approval_reason}")
     if change.releaser:
         print_line(f"Confirmed by {change.releaser}{approval_reason}")
-    if change.reason:
-        print_line(f"Reason: {change.reason}")
     _print_changed_mappings([change])
     _print_merges([change], with_event=verbose)
 
@@ -441,7 +439,7 @@ def _list_records(documents: Sequence[Mapping[str, Any]], items: str) -> list[di
 
 def _print_history(item: History, *, verbose: bool) -> None:
     for name in item.former_names:
-        print_line(f"also known as {name}", "dim")
+        print_line(f"Former name: {name}", "dim")
     shown = _print_attempts([item], HISTORY_COLUMNS, verbose=verbose)
     effective = [entry for entry in item.entries if entry.outcome in ("applied", "unknown")]
     if not item.entries and not item.keeps:
@@ -450,7 +448,7 @@ def _print_history(item: History, *, verbose: bool) -> None:
         _print_deletion(effective[0], with_event=verbose)
     if item.components:
         print_line("")
-        print_line(f"{format_count(len(item.components), 'component')} of {item.node.name}:", "bold")
+        print_line(f"Objects that belong to {item.node.name} ({len(item.components):,}):", "bold")
         shown += _print_attempts(item.components, COMPONENT_COLUMNS, verbose=verbose)
     _print_changed_mappings(shown)
     _print_approvals(shown)
@@ -628,7 +626,12 @@ def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: ("approved", entry.approval) for entry in entries if entry.approval}
     acceptances = {entry.run_id: ("confirmed", entry.release) for entry in entries if entry.release}
     for run_id, (verb, signoff) in (acceptances | approvals).items():
-        print_line(f"Run {run_id} was {verb} by {signoff.principal} at {format_time(signoff.at)}: {signoff.reason}")
+        time, reason = format_time(signoff.at), _format_reason(signoff.reason)
+        print_line(f"Run {run_id} was {verb} by {signoff.principal} at {time}{reason}")
+
+
+def _format_reason(reason: str | None) -> str:
+    return f'. Reason: "{reason}"' if reason else ""
 
 
 def _print_changed_mappings(entries: Sequence[HistoryEntry | FieldChange]) -> None:

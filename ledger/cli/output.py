@@ -34,7 +34,7 @@ from rich.text import Text
 from ledger.app.context import ProgressCallback
 from ledger.cli.console import MessageConsole
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, Finding, format_sentence
-from ledger.core.text import escape_json, escape_text, format_count, format_rate
+from ledger.core.text import escape_json, escape_text, format_count, format_rate, split_sentences
 from ledger.plan.report import Problem
 from ledger.review.summary import format_problem
 
@@ -312,7 +312,7 @@ def print_findings(findings: Iterable[Finding], *, console: Console = stderr) ->
             continue
         for finding in group:
             console.print(Text.assemble(("error: ", "bold red"), (finding.message, "bold")))
-        console.print(Text(f"  {format_sentence(group[0].next_action)}"))
+        _print_details(split_sentences(format_sentence(group[0].next_action)), console)
 
 
 def print_problem(problem: Problem, *, label: str = "problem", console: Console = stderr) -> None:
@@ -328,7 +328,7 @@ def _print_refusal(group: Sequence[Finding], console: Console) -> None:
     first, *others = group
     count = f" ({len(others):,} more like this)" if others else ""
     console.print(Text.assemble(("error: ", "bold red"), (first.message, "bold"), count))
-    console.print(Text(f"  {format_sentence(first.next_action)}"))
+    _print_details(split_sentences(format_sentence(first.next_action)), console)
     _print_checks(group, console)
 
 
@@ -341,9 +341,16 @@ def _print_checks(group: Sequence[Finding], console: Console) -> None:
         console.print(Text(f"    {label:<9}{text}", style="dim"))
 
 
+def _print_details(sentences: Iterable[str], console: Console) -> None:
+    for sentence in sentences:
+        console.print(Text(f"  {sentence}"))
+
+
 def print_warning(message: str) -> None:
-    """Print a warning."""
-    stderr.print(Text.assemble(("warning: ", "yellow"), message))
+    """Print a warning, with each sentence after the first on an indented line."""
+    headline, *details = split_sentences(message)
+    stderr.print(Text.assemble(("warning: ", "yellow"), headline))
+    _print_details(details, stderr)
 
 
 def print_next(step: str) -> None:

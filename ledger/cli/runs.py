@@ -166,6 +166,8 @@ def print_run(run: Run, *, verbose: bool, with_ids: bool = True) -> None:
     or was retried, and lists its attempts.
     """
     lines = [_format_result(run)]
+    if run.is_empty and not with_ids:  # "no changes  applied" would read as one phrase.
+        lines = [Text(f"{shorten_text(run.source or '')}: Nothing was written to Infrahub (run {run.run_id}).")]
     has_stopped_midway = run.started_position is not None and not run.state.is_complete
     if verbose or has_stopped_midway:
         lines.append(_format_counts(run, with_rate=verbose))
@@ -368,14 +370,14 @@ def suggest_decisions(
     if approval.remainder:
         return [f"apply-ledger show {approval.remainder}   (the rest of this plan)"]
     selection = _format_selection(name, destination if approval.request.policy.allow_destination_change else target)
-    role = "as an approver; " if approval.needs_token else ""
+    role = "; needs an approver" if approval.needs_token else ""
     if approval.state == "waiting":
         return [
-            f"apply-ledger approve {selection} --reason TEXT   ({role}to {labels.approve})",
-            f"apply-ledger reject {selection} --reason TEXT   ({role}to {labels.reject})",
+            f"apply-ledger approve {selection} --reason TEXT   (to {labels.approve}{role})",
+            f"apply-ledger reject {selection} --reason TEXT   (to {labels.reject}{role})",
         ]
     if approval.state == "rejected":
-        return [f"apply-ledger approve {selection} --reason TEXT --yes   ({role}lifts the rejection)"]
+        return [f"apply-ledger approve {selection} --reason TEXT --yes   (to lift the rejection{role})"]
     return []
 
 

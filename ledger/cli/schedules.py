@@ -32,7 +32,7 @@ from ledger.core.errors import ConfigurationError, NotFoundError
 from ledger.core.text import format_count
 from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
-from ledger.review.printer import Printer
+from ledger.review.printer import Printer, format_message
 from ledger.store.syncs import Concern, SyncStatus
 
 if TYPE_CHECKING:
@@ -126,11 +126,16 @@ def _print_freeze(freeze: Freeze) -> None:
     print_line("")
 
 
-def _print_section(title: str, lines: Sequence[str]) -> None:
+def _print_section(title: str, messages: Sequence[str]) -> None:
     print_line("")
     print_line(title, "bold")
-    for line in lines:
-        print_line(f"  {line}")
+    _print_messages(messages, indent="  ")
+
+
+def _print_messages(messages: Sequence[str], *, indent: str = "") -> None:
+    for message in messages:
+        for line in format_message(message):
+            print_line(indent + line.plain)
 
 
 @syncs.command(hidden=True)
@@ -144,8 +149,7 @@ def show(context: typer.Context, name: NameArgument, output: OutputOption = Outp
     if status.freeze:
         _print_freeze(status.freeze)
     _print_statuses([status])
-    for note in [*_list_tasks(settings, status), *_list_notes(settings, status), *_list_kept_objects(status)]:
-        print_line(note)
+    _print_messages([*_list_tasks(settings, status), *_list_notes(settings, status), *_list_kept_objects(status)])
     printer = Printer(get_stdout_console())
     print_grace_summary(printer, status.grace)
     printer.flush()
@@ -254,10 +258,11 @@ def _describe_requests(settings: Settings, status: SyncStatus) -> list[str]:
         return []
     lines = []
     for run_id in status.waiting_runs:
-        subject = "Changes" if run_id == status.waiting_run else "Later changes"
+        subject = "The request" if run_id == status.waiting_run else "The later request"
         url = settings.build_review_url(status.binding_id, run_id)
         title = status.waiting_titles.get(run_id, run_id)
-        lines.append(f"{subject} wait for a decision: {title}. See `apply-ledger show {run_id}` or {url}")
+        review = f"Review it with `apply-ledger show {run_id}`, or at {url}"
+        lines.append(f'{subject} "{title}" waits for a decision. {review}')
     return lines
 
 
@@ -315,8 +320,9 @@ def describe_adopted_objects(count: int) -> str:
 def describe_rejected_run(run_id: str) -> str:
     """Return the note about a rejection that keeps changes out, with the command that lifts it."""
     return (
-        f"The source still asks for changes that were rejected (see `apply-ledger show {run_id}`). Correct the source, "
-        f"or have the changes planned again with `apply-ledger approve {run_id} --reason TEXT --yes`."
+        f"The source still asks for changes that were rejected (see `apply-ledger show {run_id}`). "
+        "If the changes are wrong, correct the source. "
+        f"If they should go ahead after all, run `apply-ledger approve {run_id} --reason TEXT --yes`, and sync again."
     )
 
 

@@ -418,13 +418,15 @@ def _build_update_command(config_file: Path, binding: DestinationBinding, option
 
 def _print_columns(scaffold: Scaffold) -> None:
     for entry in scaffold.files:
-        name = "the files of the folder" if entry.row_set == "." else entry.row_set
-        kind = f"{entry.kind.kind}, a new kind" if entry.kind.kind in scaffold.new_kinds else entry.kind.kind
+        rows = "The rows of the folder's files" if entry.row_set == "." else f"The rows of '{entry.row_set}'"
+        objects = f"{entry.kind.kind} objects"
+        if entry.kind.kind in scaffold.new_kinds:
+            objects += " (a new kind)"
         if entry.is_update_only:
-            print_line(f"From {name}, the sync only updates {kind}.", "bold")
+            print_line(f"{rows} will only update existing {objects}.", "bold")
             print_line("  To also create objects, remove the files that init created and run init again with --create.")
         else:
-            print_line(f"From {name}, the sync creates and updates {kind}.", "bold")
+            print_line(f"{rows} will become {objects}.", "bold")
 
         uses = {column.name: _describe_use(entry, column) for column in entry.table.columns if not column.derived}
         for column_name in scaffold.secret_columns[entry.row_set]:
@@ -511,7 +513,7 @@ def _print_owned(owned: Mapping[str, Mapping[str, int]]) -> None:
 
 def _print_synthetic_values(values: Mapping[str, object]) -> None:
     if values:
-        print_line("The source lacks some mandatory fields. New objects get these placeholders:", "bold")
+        print_line("Infrahub requires fields that the source lacks. New objects will get these placeholders:", "bold")
     for field, value in values.items():
         print_line(f"  {field}: {value}")
 

@@ -29,6 +29,16 @@ _QUERY_START = re.compile(r"[?#](?!query-sha256=[0-9a-f]{64}(?![0-9A-Za-z&=%]))"
 _TRAILING_PUNCTUATION = "'\"`,;:.)]}>"
 """Characters that may follow a URL in a sentence without being part of it."""
 _NON_ASCII = re.compile("[\x7f-\U0010ffff]")
+_QUOTATION_OR_GAP = re.compile(
+    r"""
+    (?<!\w)'.*?'(?!\w)    # A name. The apostrophe in "the source's ids" does not start one.
+    | "(?:\\.|[^"\\])*"   # A value, or the reason that a person gave.
+    | `[^`]*`             # A command.
+    | \([^()]*\)
+    | (?P<gap>(?<=\.)\ (?=[A-Z0-9]))
+    """,
+    re.VERBOSE,
+)
 
 
 def escape_text(text: str) -> str:
@@ -158,6 +168,22 @@ def join_reasons(reasons: Iterable[str]) -> str:
     for reason in reasons:
         text += f". {reason[:1].upper()}{reason[1:]}" if text else reason
     return text
+
+
+def split_sentences(message: str) -> list[str]:
+    """Return the sentences of a message, so that a terminal can give each sentence its own line.
+
+    Messages are stored on one line, because line breaks are escaped. A full stop inside quotes, backticks or
+    parentheses, as in ``'St. Louis'``, does not end a sentence. The result has at least one item.
+    """
+    sentences = []
+    start = 0
+    for match in _QUOTATION_OR_GAP.finditer(message):
+        if match["gap"]:
+            sentences.append(message[start : match.start()])
+            start = match.end()
+    sentences.append(message[start:])
+    return sentences
 
 
 def format_rate(per_second: float) -> str:

@@ -222,9 +222,9 @@ class Approval(BaseModel):
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
         decision = self.decision
-        who = f'{decision.principal.name} ("{shorten_text(decision.reason)}")' if decision else "nobody"
+        who = f'{decision.principal.name} (reason: "{shorten_text(decision.reason)}")' if decision else "nobody"
         command = f"apply-ledger approve {self.run_id} --reason TEXT --yes"
-        return f"rejected by {who}. To lift the rejection, run `{command}`, and then sync again"
+        return f"rejected by {who}. If it should go ahead after all, run `{command}`, and sync again"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this request is untried and has the same changes, so that no new request is needed."""

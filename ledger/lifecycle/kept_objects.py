@@ -120,17 +120,15 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
     for loss in losses:
         groups[loss.is_part, loss.keep.rejection.principal.name, loss.keep.run_id].append(loss.item)
 
-    clauses = []
+    clauses = ["it would override an earlier rejection"]
     for (is_part, keeper, run_id), items in sorted(groups.items(), key=lambda group: group[0]):
         names = [format_object(item.kind, item.identity, secrets=secrets) for item in items[:_MAX_NAMED_OBJECTS]]
         if len(items) > len(names):
             names.append(f"and {len(items) - len(names):,} more")
-        delete = "that delete" if len(items) == 1 else "those deletes"
+        kept = ", ".join(names)
         if is_part:
-            delete = "the delete of the whole object"
-        clauses.append(
-            f"it would delete {', '.join(names)}. User '{keeper}' rejected {delete} earlier, in run {run_id}"
-        )
+            kept = f"the object that has {kept}"
+        clauses.append(f"in run {run_id}, user '{keeper}' chose to keep {kept}")
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
     return Hold(cause="approval_rule", reason=join_reasons(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
 

@@ -79,8 +79,7 @@ class Problem(Finding):
             more = f" and {omitted:,} more" if omitted else ""
             sentences.append(f"{self.count:,} objects have this problem: {', '.join(self.examples)}{more}.")
         if self.held_back:
-            dependents = format_count(self.held_back, "dependent object")
-            sentences.append(f"{dependents} cannot be synced either.")
+            sentences.append(f"This problem also blocks {format_count(self.held_back, 'dependent object')}.")
         if self.unlinked:
             links = "has a link" if self.unlinked == 1 else "have links"
             sentences.append(f"{format_count(self.unlinked, 'object')} {links} that cannot be synced.")

@@ -14,6 +14,7 @@ from dataclasses import replace
 from itertools import chain
 from typing import TypeVar
 
+from ledger.core.text import join_reasons
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
@@ -107,7 +108,7 @@ def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) ->
     sentences = {}
     for dependent, prerequisite in find_dependents(content.changes, reasons).items():
         name = names.get(prerequisite, prerequisite)
-        sentences[dependent] = f"it depends on {name}, whose change {reasons[prerequisite]}"
+        sentences[dependent] = f"this change depends on a change to {name}. That change {reasons[prerequisite]}"
     return sentences
 
 
@@ -127,7 +128,7 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
         elif change.line is not None:
             reason = reasons[change.target]
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
-                reason = f"{reason}. Also, {change.remaining_difference}"
+                reason = join_reasons([reason, change.remaining_difference])
             lines.append(_mark_skipped(change.line, reason, disposition))
     return content.select(drop_unwritten_links(content, kept), lines)
 

@@ -8,8 +8,19 @@ from rich.console import Console, RenderableType
 from rich.padding import Padding
 from rich.text import Text
 
+from ledger.core.text import split_sentences
+
 BUFFER_LINES = 200
 """The number of lines per console call. Printing lines one by one is several times slower."""
+
+
+def format_message(message: str, *, prefix: str = "", style: str = "") -> list[Text]:
+    """Return a line for each sentence. The first has ``prefix`` and ``style``, and the others are indented."""
+    first, *others = split_sentences(message)
+    lines = [Text(prefix + first, style=style)]
+    for sentence in others:
+        lines.append(Text(f"  {sentence}"))
+    return lines
 
 
 class Printer:

@@ -15,7 +15,8 @@ from typing import Any, Literal
 
 from rich.text import Text
 
-from ledger.core.text import escape_text, shorten_text
+from ledger.core.errors import format_sentence
+from ledger.core.text import escape_text, shorten_text, split_sentences
 from ledger.lifecycle.approvals import Approval
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus, CoverageLine, describe_source_edits
 from ledger.plan.derived import DERIVED_KINDS
@@ -47,7 +48,7 @@ from ledger.review.claims import add_held_losses
 from ledger.review.context import ReviewContext
 from ledger.review.deletes import format_kinds, format_member, get_removed_attributes, sort_deletes
 from ledger.review.holds import group_by_cause
-from ledger.review.printer import Printer
+from ledger.review.printer import Printer, format_message
 from ledger.review.summary import SIGNS, STYLES
 
 BRANCH_AGNOSTIC_WARNING = (
@@ -60,7 +61,7 @@ SUMMARY_LIMIT = 20
 _EXCERPT_STYLES = {"+": "green", "-": "red", "@": "cyan"}
 _MAX_EXAMPLES = 3
 _MAX_GROUP_EXCERPT_LINES = 6
-_MAX_REASON_LENGTH = 400
+_MAX_REASON_LENGTH = 600
 _MAX_REPEATED_REASONS = 5
 """If more objects are skipped for the same reason, they share one line."""
 _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
@@ -106,11 +107,11 @@ def _format_examples(names: Sequence[str]) -> str:
 
 def _print_write(printer: Printer, resource: Resource) -> None:
     name = format_object(resource.kind, resource.identity)
-    text = Text(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action])
-    if resource.reason:
-        text.append(f"  {shorten_text(resource.reason, _MAX_REASON_LENGTH)}", style="italic")
-    printer.add_line(text)
+    printer.add_line(Text(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action]))
     _print_field_changes(printer, resource, indent=4)
+    if resource.reason:
+        for sentence in split_sentences(format_sentence(shorten_text(resource.reason, _MAX_REASON_LENGTH))):
+            printer.add_line(Text(sentence, style="italic"), 4)
     _print_source_edits(printer, resource, indent=4)
 
 
@@ -148,7 +149,7 @@ def print_skipped(printer: Printer, resources: Sequence[Resource], *, detail: bo
         is_counted_in_problem = resource.has_problem and not detail
         is_explained = is_counted_in_problem or resource.is_skipped_delete or resource.conflicts
         if resource.action == "skip" and not is_explained:
-            reason = shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH)
+            reason = format_sentence(shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH))
             names_by_reason[resource.disposition][reason].append(format_object(resource.kind, resource.identity))
     for disposition in (None, *reversed(DISPOSITIONS)):  # The section on the causes of problems comes next.
         title = "With a problem" if disposition == "problem" else label_disposition(disposition).capitalize()
@@ -510,7 +511,9 @@ def _format_bullets(
     lines: Sequence[str], *, detail: bool, sign: str = "*", hint: str = "--detail lists all"
 ) -> list[Text]:
     visible = lines if detail else lines[:SUMMARY_LIMIT]
-    bullets = [Text(f"{sign} {line}") for line in visible]
+    bullets = []
+    for line in visible:
+        bullets += format_message(line, prefix=f"{sign} ")
     if len(lines) > len(visible):
         bullets.append(Text(f"{sign} … {len(lines) - len(visible):,} more; {hint}"))
     return bullets
@@ -530,10 +533,14 @@ def print_holds(
     for line in _describe_request(approval, ledger.successor) if approval else ():
         printer.add_line(Text(shorten_text(line, _MAX_HOLD_TEXT_LENGTH)), 2)
     for heading, changes in _group_by_cause(saved, holds, resources):
-        printer.add_line(Text(shorten_text(heading, _MAX_HOLD_TEXT_LENGTH), style="bold"), 2)
+        for text in heading:
+            printer.add_line(text, 2)
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
             text = _format_with_cascade(change)
+            if previous_key := get_previous_key(change):
+                old_name = format_object(change.kind, change.identity | previous_key)
+                text.append(f"  renamed from {old_name}", style="italic")
             if change.target in ledger.rejected:
                 text.append("  rejected", style="bold")
             printer.add_line(text, 4)
@@ -568,7 +575,7 @@ def _describe_wait(holds: Sequence[Hold], approval: Approval | None) -> str:
     if approval is not None and approval.state != "waiting":
         return f"This plan waited for {awaited}."
     verb = "must wait" if approval is None else "waits"
-    advice = "" if is_under_rule else " Anyone who may run the sync can confirm it."
+    advice = "" if is_under_rule else " No second person is needed."
     return f"This plan {verb} for {awaited}.{advice}"
 
 
@@ -593,20 +600,25 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
 
 def _group_by_cause(
     saved: SavedPlan, holds: Sequence[Hold], resources: Sequence[Resource]
-) -> Iterator[tuple[str, list[Resource]]]:
+) -> Iterator[tuple[list[Text], list[Resource]]]:
     """Yield a heading and the changes for each cause, and finally for the dependents of those changes."""
     writes = [resource for resource in resources if resource.target is not None and not resource.cascade]
     writes.sort(key=lambda write: split_numbers(format_object(write.kind, write.identity)))
     changes = [*sort_deletes(resources), *writes]
     for label, reason, held in group_by_cause(holds, changes):
-        heading = f"Waiting ({label}), because {reason}."
+        is_rule = needs_approver(hold for hold in holds if hold.label == label)
+        subject = "An approval rule covers" if is_rule else "A safety check has flagged"
+        message = shorten_text(f"{subject} this plan, because {reason}.", _MAX_HOLD_TEXT_LENGTH)
         # Changes that are not listed here are either losses, which follow, or of a kind that is not shown.
         if not held and not _names_changes(saved, holds, label):
-            heading += " This concerns the whole plan."
+            message += " This concerns the whole plan."
+        heading = format_message(message, style="bold")
+        if not is_rule:  # The documentation and the dashboard list the safety checks under these names.
+            heading[0].append(f"  [{label}]", style="not bold dim")
         yield heading, held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield "Waiting only because of the changes above:", dependents
+        yield [Text("These changes wait too, because they depend on the changes above:", style="bold")], dependents
 
 
 def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:

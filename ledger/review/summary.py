@@ -9,7 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ledger.core.errors import Finding, format_sentence
-from ledger.core.text import format_count, sanitize_message, shorten_text
+from ledger.core.text import format_count, sanitize_message, shorten_text, split_sentences
 from ledger.plan.coverage import COVERAGE_ACTIONS, IN_GRACE
 from ledger.plan.describe import escape_name
 from ledger.plan.dispositions import DISPOSITIONS, format_unapplied, label_disposition
@@ -18,7 +18,7 @@ from ledger.plan.model import CoverageAction, collect_removed
 from ledger.plan.report import MAX_EXAMPLES, Problem, SelectedObject
 from ledger.plan.saved import PlanSummary, Resource, SavedPlan, format_counts
 from ledger.review.context import PlanOrigin, ReviewContext
-from ledger.review.printer import Printer
+from ledger.review.printer import Printer, format_message
 
 SIGNS: Mapping[CoverageAction, str] = {"create": "+", "update": "~", "remove": "-", "none": "=", "skip": "!"}
 STYLES: Mapping[CoverageAction, str] = {
@@ -136,7 +136,9 @@ def print_waivers(printer: Printer, waivers: Sequence[str]) -> None:
 def print_warnings(printer: Printer, origin: PlanOrigin | None) -> None:
     """Print the warnings raised during planning."""
     warnings = origin.warnings if origin is not None else ()
-    lines = [Text(f"* {sanitize_message(warning)}") for warning in warnings]
+    lines = []
+    for warning in warnings:
+        lines += format_message(sanitize_message(warning), prefix="* ")
     printer.add_section(f"Warnings from planning ({len(warnings):,})", "bold yellow", lines)
 
 
@@ -337,19 +339,20 @@ def _describe_filter(saved: SavedPlan, resources: Sequence[Resource], kind: str)
 
 
 def format_problem(problem: Problem) -> list[Text]:
-    """Return the message, then the objects that are affected, then the advice. Callers indent all but the first."""
-    lines = [Text(problem.message, style="bold")]
+    """Return a line for each sentence of the message, the extent and the advice. Callers indent all but the first."""
+    headline, *sentences = split_sentences(problem.message)
     if problem.extent:
-        lines.append(Text(problem.extent))
-    lines.append(Text(format_sentence(problem.next_action)))
-    return lines
+        sentences += split_sentences(problem.extent)
+    sentences += split_sentences(format_sentence(problem.next_action))
+    return [Text(headline, style="bold"), *(Text(sentence) for sentence in sentences)]
 
 
 def print_problems(printer: Printer, problems: Sequence[Problem]) -> None:
     """Print the problems as a section of a review, if there are any."""
     if not problems:
         return
-    printer.add_line(Text(f"Problems ({len(problems):,}): not applied until the cause is fixed", style="bold yellow"))
+    title = f"Problems ({len(problems):,}). These changes are skipped until you fix the cause."
+    printer.add_line(Text(title, style="bold yellow"))
     for problem in problems:
         message, *details = format_problem(problem)
         printer.add_line(Text.assemble(("! ", "yellow"), message), 2)

@@ -78,7 +78,7 @@ class ApprovalQueries:
         token = by.get_secret_value() if isinstance(by, SecretStr) else None
         principal = json.dumps(by.to_fields()) if isinstance(by, Principal) else None
         arguments = (binding_id, run_id, kind, checksum, reason, token, principal, list(targets))
-        await self._session.fetch_one("decide_plan", *arguments, action=f"decide on run {run_id}")
+        await self._session.fetch_one("decide_plan", *arguments, action=f"record the decision on run {run_id}")
 
     async def record_narrowing(
         self, binding_id: int, run_id: str, commit: PlanCommit | None = None, request: ApprovalRequested | None = None

@@ -273,15 +273,15 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
     in_destination = [name for name in credentials if has_literal_secret(settings[name])]
     for name in sorted(in_destination):
         yield (
-            f"The setting destination.settings.{name} holds a credential. It is safer to remove the setting, "
-            f"and to set the environment variable {TOKEN_VARIABLE}"
+            f"The setting destination.settings.{name} has a credential in plain text. "
+            f"It is safer to remove the setting, and to set the environment variable {TOKEN_VARIABLE}"
         )
     source_settings = omit_public_headers(config.source.settings)
     in_source = [name for name, value in source_settings.items() if has_literal_secret(value)]
     for name in sorted(in_source):
         yield (
-            f"The setting source.settings.{name} holds a credential. It is safer to put the credential in an "
-            "environment variable, and to refer to that variable as ${NAME}"
+            f"The setting source.settings.{name} has a credential in plain text. It is safer to put the credential in "
+            "an environment variable, and to write ${VARIABLE_NAME} in the setting"
         )
 
 

@@ -128,7 +128,7 @@ class MappingReport:
         """Return the sentence that announces the number which ``sync`` will print, and says why it may be higher."""
         start = f"The first sync will create {format_count(self.created, 'object')}"
         if self.created > self.objects.arriving:
-            return f"{start} in all, including linked objects that have no row of their own."
+            return f"{start}. That includes objects which the rows only mention by name."
         return f"{start}."
 
     def list_lost_values(self) -> dict[str, list[str]]:

@@ -221,7 +221,7 @@ class Shortcut:
             reason = await self._find_change(saved, revisions, reader, watch)
             if reason is None and await self._follow_destination(saved, revisions, reader, watch):
                 return saved.plan
-            self.context.reporter.info(f"Planning, because {reason or 'Infrahub has changed'}.")
+            self.context.reporter.info(f"Making a new plan, because {reason or 'Infrahub has changed'}.")
         # The planner reuses listings by these revisions. If they were older than its view of the ledger, the writes of
         # a run in between would seem to have been undone.
         watch.forget_kinds()
@@ -270,7 +270,7 @@ class Shortcut:
         if self.options.full_extract or not saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at:
             return "a full read is due"
         if revisions.configuration != saved.revisions.configuration:
-            return "the configuration or the options differ from those of the last sync"
+            return "the settings or options have changed since the last sync"
         if revisions.source != saved.revisions.source:
             return "the source has changed"
         if (
@@ -280,7 +280,7 @@ class Shortcut:
             return "Infrahub has changed"
         rules = saved.build_rules(watch.schema)
         if await self._has_ledger_changed(saved, revisions, rules) or await self._has_request_ended(saved.plan):
-            return "a run or a decision has been recorded since the last sync"
+            return "there has been a run, an approval or a rejection since the last sync"
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
             return "a Proposed Change or a branch was merged, closed or deleted"

@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"it stays attached to {peer.short_label} for now. "
-                f"The source no longer has that {peer.kind}, but {delay.reason}"
+                f"this {unlink.node.kind} stays attached to {peer.short_label}, which has left the source but is "
+                f"still in Infrahub. The {peer.kind} {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -305,17 +305,17 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes "The source no longer has that port, but ..."."""
+    """Why a delete is not made. ``reason`` completes "The port ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay("the prune_after period is not over yet", "left_alone")
-_SCHEDULED = _Delay("only a scheduled sync, or a sync with --prune, deletes it", "left_alone")
-_BLOCKED = _Delay("you must first fix what is listed under Problems", "problem")
-_IN_DOUBT = _Delay("a person must first decide whether it was only renamed", "held")
+_IN_GRACE = _Delay("can be deleted when its grace period (prune_after) is over", "left_alone")
+_SCHEDULED = _Delay("is deleted only by a scheduled sync, or by a sync with --prune", "left_alone")
+_BLOCKED = _Delay("cannot be deleted until you fix the problems of this sync", "problem")
+_IN_DOUBT = _Delay("may only have been renamed, and that rename waits for a decision", "held")
 
 
 class _DelayFinder:
@@ -412,9 +412,9 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
 
 def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
-        reason = f"its delete was {held.approval.describe_rejection()}"
+        reason = f"stays, because its delete was {held.approval.describe_rejection()}"
         return _Delay(reason, "rejected", is_kept=held.keeps_objects)
-    return _Delay(f"its delete waits in run {held.approval.run_id}", "held")
+    return _Delay(f"is deleted only after run {held.approval.run_id} is approved", "held")
 
 
 # Planning as if the rows had not changed

@@ -58,9 +58,9 @@ class ColumnCheck:
             if columns := _list_expected_columns(self._entry, mapped):
                 names = " or ".join(f"'{column}'" for column in columns)
                 yield (
-                    f"No row of {self._entry.row_set} has the column {names}, "
+                    f"The column {names} is missing from {self._entry.row_set}, "
                     f"so {self._entry.kind}.{mapped.name} is not synced. "
-                    f"Restore the column, or correct its name in entry {self._entry.index + 1} of the mapping"
+                    f"Restore the column, or correct its name in the mapping (entry {self._entry.index + 1})"
                 )
 
     def warn_about_secrets(self) -> Iterator[str]:

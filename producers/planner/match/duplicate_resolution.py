@@ -29,7 +29,6 @@ from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property
 
-from ledger.core.text import format_sources
 from ledger.ownership.rules import decide_conflict
 from ledger.plan.claims import Claim
 from producers.errors import PlanningError
@@ -191,7 +190,7 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"is about to rename or delete (run {approval.run_id})"
+                change = f"is about to rename or delete that object, in run {approval.run_id}"
                 advice = (
                     "sync that source first"
                     if approval.lifted
@@ -199,7 +198,7 @@ class _Separator:
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "is about to rename"
+                change = "is about to rename that object"
                 advice = "correct the problems of that source first"
             else:
                 continue
@@ -207,10 +206,10 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} cannot be synced yet. Its key still belongs to an object "
-                    f"that {format_sources(source)} {change}.",
-                    next_action=f"if the row is a new object, {advice}. "
-                    "If the row is that same object, sync with --force-conflicts to take it over",
+                    f"{row.label} cannot be created yet, because Infrahub still has an object with this name. "
+                    f"Source '{source}' {change}.",
+                    next_action=f"if your row is a different object, {advice}. "
+                    "If it is the same object, sync with --force-conflicts to overwrite the other source's values",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

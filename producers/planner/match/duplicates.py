@@ -224,7 +224,7 @@ def _advise_on_duplicates(context: PlanningContext, row: Row) -> str:
         return "give each cable its own label, or remove one of the rows"
     return (
         "correct or remove one of the rows. "
-        "If they are different objects, add another field to the identifiers in the mapping"
+        "If they are different objects, add a field to the key (`identifiers` in the mapping)"
     )
 
 

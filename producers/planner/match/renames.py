@@ -35,7 +35,9 @@ from producers.planner.problems import Problems
 MIN_MASS_RENAMES = 10
 """The minimum number of renames at which renaming most objects of a kind is held, even if all keys are new."""
 
-_DOUBT_ADVICE = "The source's ids may now stand for other objects. Approve only if the renames are real"
+_DOUBT_ADVICE = (
+    "The source might have reused its ids for different objects. Approve only if the objects were really renamed"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -203,7 +205,7 @@ def _hold_reassigned_ids(
         elif _is_in_chain(matches, rename):
             sign = f"some {kind} objects would take each other's names"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = f"the id of a removed {kind} is back in the source, with a different name"
+            sign = f"a {kind} that had left the source is back with the same id, but a different name"
         elif rename.node.id in undecided:
             sign = f"an earlier sync already doubted the renames of these {kind} objects"
         else:

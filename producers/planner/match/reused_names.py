@@ -174,14 +174,14 @@ def warn_about_outdated_rows(former_nodes: Mapping[SourceRecord, NodeRecord]) ->
     """Return a warning that names the rows which stay with their former nodes, if there are any."""
     by_position = {}
     for record, node in former_nodes.items():
-        by_position[record.position] = f"{record.label} has been renamed in Infrahub, to {node.short_label}."
+        by_position[record.position] = f"{record.label} is now {node.short_label} in Infrahub."
     if not by_position:
         return []
     examples = list(by_position.values())[:MAX_EXAMPLES]
     if omitted := len(by_position) - len(examples):
-        examples.append(f"Not listed: {format_count(omitted, 'more row')}.")
-    rows = format_count(len(by_position), "outdated row")
-    return [f"The source has {rows}. {' '.join(examples)} Use Infrahub's names in the source."]
+        examples.append(f"This also applies to {format_count(omitted, 'more row')}.")
+    rows = format_count(len(by_position), "row")
+    return [f"The source still uses an old name in {rows}. {' '.join(examples)} Update the names in the source."]
 
 
 async def hold_copies(context: PlanningContext, computed: ComputedPlan, reporter: ProgressReporter) -> ComputedPlan:
@@ -307,8 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a new {kind} has replaced one of the same name, but the row still has the old object's values. "
-            "Approve to write those values to the new object, or correct the row"
+            f"a row may be out of date. Its {kind} was replaced in Infrahub by a new one with the same name, "
+            f"but the row has not changed. If the row is right for the new {kind}, approve. Otherwise, correct the row"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

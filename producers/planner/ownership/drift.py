@@ -62,7 +62,7 @@ from producers.planner.model import (
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.ownership.kept_edits import KeptEdits
 
-_HOLD = Hold(cause="manual_edit", reason="it undoes manual edits in Infrahub")
+_HOLD = Hold(cause="manual_edit", reason="it would overwrite manual edits in Infrahub")
 _DEFAULT_POLICY: DriftPolicy = "overwrite"
 
 
@@ -203,7 +203,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:
     """Return an object with the reason why a field differs from its row."""
     is_create_only = item.record.entry.get_field(name).create_only
-    reason = f"the manual edit of {name} stays"
+    reason = f"the manual edit of `{name}` stays, so the source's value is not written"
     if is_create_only:
         reason = f"its {name} is create_only, so it is not updated"
     kept_edits = item.kept_edits if is_create_only else item.kept_edits | {name}

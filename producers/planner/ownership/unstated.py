@@ -29,7 +29,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import cached_property
 
-from ledger.core.text import format_count, format_sources
+from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.lifecycle.scopes import Scope
 from ledger.ownership.releases import select_matching_baseline, subtract_values
@@ -329,11 +329,11 @@ def warn_about_unstated_values(
         return []
 
     objects.sort(key=lambda item: (item[0].parents_first_key, item[0]))  # Devices are better examples than ports.
-    examples = []
+    values = format_count(sum(len(names) for _, names in objects), "value")
+    sentences = [f"Source '{context.source}' has stopped supplying {values}."]
     for ref, names in objects[:MAX_EXAMPLES]:
-        examples.append(f"the {' and '.join(names)} of {format_object(ref.kind, ref.identity)}")
+        sentences.append(f"{format_object(ref.kind, ref.identity)} keeps its current {' and '.join(names)}.")
     if len(objects) > MAX_EXAMPLES:
-        examples.append(f"and values of {format_count(len(objects) - MAX_EXAMPLES, 'more object')}")
-    count = sum(len(names) for _, names in objects)
-    values = format_count(count, "value")
-    return [f"Infrahub keeps {values} that {format_sources(context.source)} no longer supplies: {'; '.join(examples)}."]
+        sentences.append(f"The list omits {format_count(len(objects) - MAX_EXAMPLES, 'more object')}.")
+    sentences.append("If a value is obsolete, clear it in Infrahub.")
+    return [" ".join(sentences)]

@@ -18,6 +18,7 @@ from ledger.plan.canonical import canonical_value
 from ledger.plan.changes import PlanContent
 from ledger.plan.coverage import (
     AFTER_RELEASE,
+    DELETION,
     CoverageLine,
     Difference,
     FieldConflict,
@@ -91,6 +92,14 @@ def record_remaining_differences(computed: ComputedPlan, content: PlanContent) -
     return replace(content, changes=changes)
 
 
+def _describe_undone_edits(fields: Sequence[str]) -> str:
+    if DELETION in fields:
+        return "this change recreates an object that was deleted manually in Infrahub"
+    edits = "edit" if len(fields) == 1 else "edits"
+    names = " and ".join(f"`{name}`" for name in fields)
+    return f"this change overwrites the manual {edits} of {names}"
+
+
 def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> str | None:
     """Return why an object will still differ from its row after the plan, if it will."""
     reasons = [*item.unwritable, *item.kept, *problems.explain_skipped_fields(item.record)]
@@ -99,8 +108,8 @@ def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> st
     reasons += {skipped.unlink.field: skipped.reason for skipped in item.skipped_unlinks}.values()
     for conflict in item.conflicts:
         if conflict.is_lost:
-            field = f"the {conflict.field} of a linked object" if conflict.peer else f"its {conflict.field}"
-            reasons.append(f"{field} stays, because {format_sources(conflict.owner)} owns that field")
+            field = f"`{conflict.field}` of a linked object" if conflict.peer else f"`{conflict.field}`"
+            reasons.append(f"the field {field} is not updated, because {format_sources(conflict.owner)} owns it")
     return join_reasons(dict.fromkeys(reasons)) or None
 
 
@@ -209,7 +218,7 @@ class _LineBuilder:
         """Return the line of a create or an update. It shows the final values, also if a step writes them."""
         update_fields = {} if draft.node is None else self._describe_update(draft, draft.node)
         undone_edits = sorted(undone)
-        notes = [f"undoes a manual edit: {', '.join(undone_edits)}"] if undone_edits else []
+        notes = [_describe_undone_edits(undone_edits)] if undone_edits else []
         if remaining := _explain_remaining_difference(draft.desired, self._problems):
             notes.append(remaining)
         return self._build_line(

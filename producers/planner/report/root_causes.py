@@ -67,9 +67,9 @@ def require_valid_rows(source: str, computed: ComputedPlan) -> None:
         return
     dependents, unlinked = computed.problems.count_dependents(), computed.problems.count_unlinked()
     raise PlanRefusedError(
-        f"Some rows of {source} have problems.",
+        f"No plan was made, because some rows of source '{source}' have problems.",
         findings=group_occurrences(_iter_row_faults(computed), dependents, unlinked),
-        next_action="correct the source or the mapping, or use --continue-on-error to go on without these rows",
+        next_action="fix these problems, or add --continue-on-error to sync the other rows",
     )
 
 

@@ -94,19 +94,20 @@ def _explain_reference(node: NodeRecord, referrer: Referrer) -> _Explanation:
     return _Explanation(
         node,
         reason=f"{referrer.record.location} still refers to {target}",
-        remedy="To retire such an object, remove or correct every row that refers to it. To keep it, restore its row.",
+        remedy="To retire an object, remove or correct every row that refers to it. "
+        "If the object is still in service, restore its own row.",
     )
 
 
 def _explain_unpruned(context: PlanningContext, node: NodeRecord) -> _Explanation | None:
     """Return why a pruning pass does not delete a node, or None if the node is adopted or in its grace period."""
     if context.claims.is_used_by_others(node.id):
-        remedy = "To retire such an object, remove the links to it from the other source."
+        remedy = "To retire an object, remove the links to it from the other source."
         return _Explanation(node, _describe_other_users(context, node), remedy)
 
     last_claimant = context.claims.get_last_claimant(node.id)
     if last_claimant is not None and last_claimant != context.source:
-        remedy = "To retire such an object, prune the source that had it last, or delete it in Infrahub."
+        remedy = "To retire an object, prune the source that had it last, or delete it in Infrahub."
         return _Explanation(node, f"{format_sources(last_claimant)} was the last to have it", remedy)
 
     if node.ref is None:
@@ -117,7 +118,7 @@ def _explain_unpruned(context: PlanningContext, node: NodeRecord) -> _Explanatio
         reason = "the mapping covers only the default namespace"
     else:
         return None
-    return _Explanation(node, reason, remedy="To retire such an object, delete it in Infrahub.")
+    return _Explanation(node, reason, remedy="To retire an object, delete it in Infrahub.")
 
 
 def _describe_other_users(context: PlanningContext, node: NodeRecord) -> str:
@@ -130,11 +131,12 @@ def _describe_other_users(context: PlanningContext, node: NodeRecord) -> str:
 
 def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
     ordered = sorted(explanations, key=_rank_as_example)
-    sentences = [f"Infrahub keeps {format_count(len(ordered), 'object')} that {format_sources(source)} no longer has."]
+    objects = format_count(len(ordered), "object")
+    sentences = [f"This sync does not delete {objects} that {format_sources(source)} no longer has."]
     for item in ordered[:MAX_EXAMPLES]:
         sentences.append(f"{item.node.short_label} stays, because {item.reason}.")
     if len(ordered) > MAX_EXAMPLES:
-        sentences.append(f"Not listed: {format_count(len(ordered) - MAX_EXAMPLES, 'more object')}.")
+        sentences.append(f"The list omits {format_count(len(ordered) - MAX_EXAMPLES, 'more object')}.")
     sentences.append(ordered[0].remedy)
     return " ".join(sentences).rstrip()
 

@@ -167,7 +167,7 @@ def _warn_about_postponed(content: PlanContent, standing: StandingRequest) -> li
     if not count:
         return []
     changes = format_count(count, "more change")
-    return [f"The source has {changes}, which will be planned after run {standing.run_id} is approved or rejected."]
+    return [f"{changes} from the source must wait until run {standing.run_id} is approved or rejected."]
 
 
 def _summarise_grace(content: PlanContent) -> GraceSummary:

@@ -27,7 +27,10 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        reason = f"{changed_settings}. Some objects are now missing from the source. Check that they are really gone"
+        reason = (
+            f"{changed_settings}. Some objects seem to have left the source, but the new settings could be hiding "
+            "them. Check that they are really gone"
+        )
         hold = Hold(cause="source_changed", reason=reason)
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:
@@ -40,9 +43,15 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
                 reason = f"it deletes objects that {format_sources(other)} has asked to update"
                 holds.append((delete.target, Hold(cause="claimed_elsewhere", reason=reason)))
     if destination_change := context.ledger.destination_change:
-        hold = Hold(cause="destination_changed", reason=destination_change)
+        hold = build_repair_hold(destination_change)
         holds += [(target, hold) for target in content.targets]
     return holds
+
+
+def build_repair_hold(destination_change: str) -> Hold:
+    """Return the hold on a repair, given a clause that says how Infrahub or the ledger was replaced or restored."""
+    advice = "If that is expected, approve the plan to bring Infrahub back in line with the source"
+    return Hold(cause="destination_changed", reason=f"{destination_change}. {advice}")
 
 
 def _hold_all_deletes(context: PlanningContext) -> Iterator[Hold]:

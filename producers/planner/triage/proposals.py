@@ -88,7 +88,7 @@ class ProposalQueue:
                 reasons[change.target] = f"is already approved, and will be applied by run {run.run_id}"
         if proposal := self._proposal_ahead:
             for change in self._context.ledger.decisions.proposed:
-                reasons[change.target] = f"waits for the open Proposed Change of run {proposal.run_id}"
+                reasons[change.target] = f"waits to be merged, in the open Proposed Change (run {proposal.run_id})"
         return reasons
 
     def skip_unready(self, content: PlanContent) -> QueueReport:
@@ -183,7 +183,7 @@ def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dic
 
 def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Skip the writes of the safe plan. Its claims need no proposal, so they do not wait."""
-    reason = "waits for the next Proposed Change, which a sync opens once the current one is merged or closed"
+    reason = "will go into the next Proposed Change. First merge or close the one that is open now"
     return dict.fromkeys(content.written_targets - in_held_plan, reason)
 
 

@@ -108,7 +108,7 @@ def _explain_rejections(content: PlanContent, approvals: Mapping[TargetId, Appro
         if changes[dependent].action == changes[target].action == "delete":
             reasons[dependent] = f"it stays, because {person} kept {name} in run {run_id}"
         else:
-            reasons[dependent] = f"it depends on {name}, whose change {person} rejected in run {run_id}"
+            reasons[dependent] = f"this change depends on a change to {name}, which {person} rejected in run {run_id}"
     return reasons
 
 

@@ -15,7 +15,6 @@ from dataclasses import replace
 
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.claims import FoundValues
-from ledger.plan.holds import Hold
 from ledger.plan.ids import NodeId, get_node_target
 from ledger.plan.model import collect_removed
 from producers.planner.extract.records import NodeRecord
@@ -23,6 +22,7 @@ from producers.planner.match.row_ids import restate_claim
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_mapped_fields
 from producers.planner.ownership.edits import EditFinder
+from producers.planner.triage.guards import build_repair_hold
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan
 
@@ -33,7 +33,7 @@ def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanCont
     ledger = context.ledger
     if ledger.destination_change is None or not context.is_sync or _is_repair_pending(context, queue):
         return content
-    hold = Hold(cause="destination_changed", reason=ledger.destination_change)
+    hold = build_repair_hold(ledger.destination_change)
     rejected = ledger.decisions.list_rejected_items()
     exempt = {*collect_removed(content.deletes), *(held.target for held in rejected)}
     edits, mapped = EditFinder(context, wanted.computed.matches), collect_mapped_fields(context)
