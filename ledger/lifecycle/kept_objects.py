@@ -128,7 +128,7 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
         kept = ", ".join(names)
         if is_part:
             kept = f"the object that has {kept}"
-        clauses.append(f"in run {run_id}, user '{keeper}' chose to keep {kept}")
+        clauses.append(f"user '{keeper}' chose to keep {kept} (run {run_id})")
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
     return Hold(cause="approval_rule", reason=join_reasons(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
 

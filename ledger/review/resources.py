@@ -555,7 +555,9 @@ def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext
     for claim in saved.claims or ():
         if claim.loss is None:
             continue
-        heading = "The source releases ownership of the following, so other sources may overwrite them:"
+        heading = (
+            "The source no longer supplies the following. They stay in Infrahub, and other sources may change them:"
+        )
         line = format_object(claim.kind, claim.loss.identity)
         if claim.loss.is_rename and claim.claim and claim.claim.identity:
             heading = "The source now identifies these objects by a different key, which is not written to Infrahub:"
@@ -607,14 +609,13 @@ def _group_by_cause(
     changes = [*sort_deletes(resources), *writes]
     for label, reason, held in group_by_cause(holds, changes):
         is_rule = needs_approver(hold for hold in holds if hold.label == label)
-        subject = "An approval rule covers" if is_rule else "A safety check has flagged"
-        message = shorten_text(f"{subject} this plan, because {reason}.", _MAX_HOLD_TEXT_LENGTH)
+        verdict = "This plan needs approval" if is_rule else "A safety check has flagged this plan"
+        message = shorten_text(f"{verdict}, because {reason}.", _MAX_HOLD_TEXT_LENGTH)
         # Changes that are not listed here are either losses, which follow, or of a kind that is not shown.
         if not held and not _names_changes(saved, holds, label):
-            message += " This concerns the whole plan."
+            message += " The decision covers all changes in the plan."
         heading = format_message(message, style="bold")
-        if not is_rule:  # The documentation and the dashboard list the safety checks under these names.
-            heading[0].append(f"  [{label}]", style="not bold dim")
+        heading[0].append(f"  [{label}]", style="not bold dim")  # The dashboard uses this name too.
         yield heading, held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.

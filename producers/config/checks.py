@@ -274,14 +274,14 @@ def _warn_about_credentials(config: SyncConfiguration) -> Iterator[str]:
     for name in sorted(in_destination):
         yield (
             f"The setting destination.settings.{name} has a credential in plain text. "
-            f"It is safer to remove the setting, and to set the environment variable {TOKEN_VARIABLE}"
+            f"It is safer to remove the setting, and to set the environment variable {TOKEN_VARIABLE}."
         )
     source_settings = omit_public_headers(config.source.settings)
     in_source = [name for name, value in source_settings.items() if has_literal_secret(value)]
     for name in sorted(in_source):
         yield (
             f"The setting source.settings.{name} has a credential in plain text. It is safer to put the credential in "
-            "an environment variable, and to write ${VARIABLE_NAME} in the setting"
+            "an environment variable, and to write ${VARIABLE_NAME} in the setting."
         )
 
 

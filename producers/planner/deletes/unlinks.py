@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"this {unlink.node.kind} stays attached to {peer.short_label}, which has left the source but is "
-                f"still in Infrahub. The {peer.kind} {delay.reason}"
+                f"the linked {peer.short_label} is missing from the source. "
+                f"Infrahub keeps that {peer.kind} and the link {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -305,17 +305,17 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes "The port ..."."""
+    """Why a delete is not made. ``reason`` completes "Infrahub keeps that port and the link ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay("can be deleted when its grace period (prune_after) is over", "left_alone")
-_SCHEDULED = _Delay("is deleted only by a scheduled sync, or by a sync with --prune", "left_alone")
-_BLOCKED = _Delay("cannot be deleted until you fix the problems of this sync", "problem")
-_IN_DOUBT = _Delay("may only have been renamed, and that rename waits for a decision", "held")
+_IN_GRACE = _Delay("until the delay set in `prune_after` has passed", "left_alone")
+_SCHEDULED = _Delay("until a scheduled sync, or a sync with --prune, deletes them", "left_alone")
+_BLOCKED = _Delay("for now, because a problem blocks the delete (see `apply-ledger status`)", "problem")
+_IN_DOUBT = _Delay("until you approve or reject a possible rename (see `apply-ledger status`)", "held")
 
 
 class _DelayFinder:
@@ -412,9 +412,9 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
 
 def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
-        reason = f"stays, because its delete was {held.approval.describe_rejection()}"
+        reason = f"because the delete was {held.approval.describe_rejection()}"
         return _Delay(reason, "rejected", is_kept=held.keeps_objects)
-    return _Delay(f"is deleted only after run {held.approval.run_id} is approved", "held")
+    return _Delay(f"until the delete is approved in run {held.approval.run_id}", "held")
 
 
 # Planning as if the rows had not changed

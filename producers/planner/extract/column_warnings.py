@@ -60,7 +60,7 @@ class ColumnCheck:
                 yield (
                     f"The column {names} is missing from {self._entry.row_set}, "
                     f"so {self._entry.kind}.{mapped.name} is not synced. "
-                    f"Restore the column, or correct its name in the mapping (entry {self._entry.index + 1})"
+                    f"Restore the column, or correct its name in the mapping (entry {self._entry.index + 1})."
                 )
 
     def warn_about_secrets(self) -> Iterator[str]:

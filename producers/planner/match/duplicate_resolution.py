@@ -190,26 +190,24 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"is about to rename or delete that object, in run {approval.run_id}"
+                change = f"has asked to rename or delete the existing object (run {approval.run_id})"
                 advice = (
-                    "sync that source first"
-                    if approval.lifted
-                    else "approve that run or merge its Proposed Change first"
+                    f"sync source '{source}'" if approval.lifted else "approve that run, or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "is about to rename that object"
-                advice = "correct the problems of that source first"
+                change = "is about to rename the existing object"
+                advice = f"correct the problems of source '{source}'"
             else:
                 continue
             if context.claims.is_mapped(node.id) or self._find_known_nodes([row]):
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} cannot be created yet, because Infrahub still has an object with this name. "
+                    f"{row.label} cannot be created, because its name is already taken in Infrahub. "
                     f"Source '{source}' {change}.",
-                    next_action=f"if your row is a different object, {advice}. "
-                    "If it is the same object, sync with --force-conflicts to overwrite the other source's values",
+                    next_action=f"to free the name, {advice}. "
+                    "To update the existing object with your row instead, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

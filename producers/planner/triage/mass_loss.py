@@ -46,8 +46,6 @@ from producers.planner.model import ComputedPlan, Draft, Matches, PlanningContex
 MIN_MASS_LOSS = 5
 """The minimum number of objects in a mass loss. This minimum does not apply to a prune."""
 
-_ADVICE = "Check that the source is complete"
-
 
 class Loss(NamedTuple):
     """The loss of one field of an object or, if ``field`` is None, of the object itself."""
@@ -275,7 +273,7 @@ def _hold_lost_objects(
             lost = set(planned)  # In a small kind, a few routine drops would soon add up to half.
         total = len(_find_mapped_nodes(context, computed.matches, kind) | lost)
         if 2 * len(lost) > total:
-            reason = f"{len(lost):,} of {total:,} {kind} objects are missing from the source. {_ADVICE}"
+            reason = f"{len(lost):,} of {total:,} {kind} objects are missing from the source"
             yield Hold(cause="mass_delete", reason=reason, kind=kind)
 
 
@@ -324,7 +322,7 @@ def _hold_lost_values(context: PlanningContext, matches: Matches, lost_nodes: _L
             lost = lost_nodes[kind, field]
             total = len(filled[field].union(lost))
             if 2 * len(lost) > total:
-                reason = f"{len(lost):,} of {total:,} {kind} objects have lost their {field} in the source. {_ADVICE}"
+                reason = f"{len(lost):,} of {total:,} {kind} objects have lost their {field} in the source"
                 yield Hold(cause="mass_delete", reason=reason, kind=kind, field=field)
 
 

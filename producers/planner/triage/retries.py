@@ -41,8 +41,8 @@ _MAX_ORDERED = 10
 """The number of failures whose retries get their own tiers. Each such failure costs one copy of the plan."""
 
 _RETRY_ADVICE = (
-    "A later sync will try again by itself. To retry at once, run `apply-ledger sync` without --yes, "
-    "or `apply-ledger syncs trigger NAME` for a scheduled sync"
+    "A later sync will try again by itself. To retry now, run `apply-ledger sync` and confirm at the prompt. "
+    "For a scheduled sync, run `apply-ledger syncs trigger NAME`"
 )
 
 
