@@ -160,7 +160,7 @@ def test_command_says_which_pass_it_made_and_does_not_import_the_planner(cli: Co
     assert [name for name in ("planner.pipeline", "diffsync", "pyarrow.parquet") if name in result.stderr] == []
 
     cli.source(*make_tags("abc"))
-    assert "Planning, because the source has changed." in cli.expect(0, *SYNC)
+    assert "Making a new plan, because the source has changed." in cli.expect(0, *SYNC)
 
 
 @pytest.mark.slow
