@@ -14,7 +14,6 @@ from dataclasses import replace
 from itertools import chain
 from typing import TypeVar
 
-from ledger.core.text import join_reasons
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object
@@ -128,7 +127,7 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
         elif change.line is not None:
             reason = reasons[change.target]
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
-                reason = join_reasons([reason, change.remaining_difference])
+                reason = f"{reason}. Separately, {change.remaining_difference}"
             lines.append(_mark_skipped(change.line, reason, disposition))
     return content.select(drop_unwritten_links(content, kept), lines)
 

@@ -375,8 +375,9 @@ def _build_failure(transform: CompiledTransform, row: Mapping[str, Any], error: 
             next_action="correct the expression, or filter out the rows that it cannot handle",
         )
     return InvalidRowError(
-        f"The transform of {transform.field!r} failed, probably because this row has {nulls}. The error was: {error}.",
-        next_action="fill in the blank cell in the source, or make the transform handle blank cells",
+        f"The mapping could not calculate {transform.field!r}, probably because this row has {nulls}. "
+        f"The error was: {error}.",
+        next_action="fill in the blank cell in the source, or make the transform in the mapping handle blank cells",
     )
 
 

@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"the linked {peer.short_label} is missing from the source. "
-                f"Infrahub keeps that {peer.kind} and the link {delay.reason}"
+                f"the source no longer has {peer.short_label}, which is connected to this {unlink.node.kind}. "
+                f"The two stay connected until the {peer.kind} is deleted. That delete {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -305,17 +305,17 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes "Infrahub keeps that port and the link ..."."""
+    """Why a delete is not made. ``reason`` completes "That delete ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay("until the delay set in `prune_after` has passed", "left_alone")
-_SCHEDULED = _Delay("until a scheduled sync, or a sync with --prune, deletes them", "left_alone")
-_BLOCKED = _Delay("for now, because a problem blocks the delete (see `apply-ledger status`)", "problem")
-_IN_DOUBT = _Delay("until you approve or reject a possible rename (see `apply-ledger status`)", "held")
+_IN_GRACE = _Delay("happens after a waiting period (the setting `prune_after`)", "left_alone")
+_SCHEDULED = _Delay("needs a scheduled sync, or a sync with --prune", "left_alone")
+_BLOCKED = _Delay("is blocked by a problem (see `apply-ledger status`)", "problem")
+_IN_DOUBT = _Delay("waits for a decision, because the object might have been renamed instead", "held")
 
 
 class _DelayFinder:
@@ -412,9 +412,9 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
 
 def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
-        reason = f"because the delete was {held.approval.describe_rejection()}"
+        reason = f"was {held.approval.describe_rejection()}"
         return _Delay(reason, "rejected", is_kept=held.keeps_objects)
-    return _Delay(f"until the delete is approved in run {held.approval.run_id}", "held")
+    return _Delay(f"waits for a decision in run {held.approval.run_id}", "held")
 
 
 # Planning as if the rows had not changed

@@ -190,13 +190,13 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"has asked to rename or delete the existing object (run {approval.run_id})"
+                change = f"has a waiting change that will free the name (run {approval.run_id})"
                 advice = (
-                    f"sync source '{source}'" if approval.lifted else "approve that run, or merge its Proposed Change"
+                    f"sync source '{source}'" if approval.lifted else "approve that run or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "is about to rename the existing object"
+                change = "has a blocked rename that will free the name"
                 advice = f"correct the problems of source '{source}'"
             else:
                 continue
@@ -206,8 +206,8 @@ class _Separator:
                 error = PlanningError(
                     f"{row.label} cannot be created, because its name is already taken in Infrahub. "
                     f"Source '{source}' {change}.",
-                    next_action=f"to free the name, {advice}. "
-                    "To update the existing object with your row instead, sync with --force-conflicts",
+                    next_action=f"if your row describes a new object, {advice}. "
+                    "If your row describes the object that is already in Infrahub, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

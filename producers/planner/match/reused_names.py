@@ -300,11 +300,11 @@ def _writes_former_value(matches: Matches, draft: Draft, field: str, former: For
 
 
 def _describe_move(draft: Draft) -> str:
-    name = format_object(draft.row.kind, draft.row.ref.identity)
+    kind = draft.row.kind
     return (
-        f"it would copy values from an old {draft.row.kind} to its replacement. "
-        f"{name} has replaced an object of the same name, but {draft.record.location} still has the old values. "
-        "If the values are right for the replacement too, approve. Otherwise, correct the row"
+        f"{draft.record.location} may be out of date. In Infrahub, {format_object(kind, draft.row.ref.identity)} "
+        f"has been replaced by a new {kind} with the same name, but the row still describes the old one. "
+        f"Correct the row, or approve to write its values to the new {kind}"
     )
 
 

@@ -294,9 +294,9 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
             error = InvalidRowError(
-                f"{draft.row.label} cannot be renamed, because several objects would take each other's names.",
-                next_action="if that is intended, first give one of the objects a temporary name in Infrahub. "
-                "If it is a mistake, reject the request for these renames (see `apply-ledger status`)",
+                f"{draft.row.label} cannot be renamed, because another object still has the new name.",
+                next_action="if these objects are meant to swap names, first give one of them a temporary name in "
+                "Infrahub. Otherwise, reject the renames (see `apply-ledger status`)",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)

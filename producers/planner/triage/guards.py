@@ -28,8 +28,8 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
         reason = (
-            f"{changed_settings}. Some objects are now missing from the source, but a filter or a missing permission "
-            "could be hiding them. Check that they are really gone"
+            f"{changed_settings}. The source does not list some objects that were synced before. "
+            "A filter or a missing permission could be hiding them. Check that they are really gone"
         )
         hold = Hold(cause="source_changed", reason=reason)
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.

@@ -30,7 +30,7 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.operations import build_operation
 
-_REASON = "this change puts back a link that an earlier run had removed before it failed"
+_REASON = "an earlier run removed a value from this object, and then failed. This change restores the value"
 _POSTPONED = "waits for the next sync, because this sync first restores the links that a failed run removed"
 
 
