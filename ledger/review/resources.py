@@ -613,7 +613,7 @@ def _group_by_cause(
         message = shorten_text(f"{verdict}, because {reason}.", _MAX_HOLD_TEXT_LENGTH)
         # Changes that are not listed here are either losses, which follow, or of a kind that is not shown.
         if not held and not _names_changes(saved, holds, label):
-            message += " The decision covers all changes in the plan."
+            message += " Approving or rejecting applies to the whole plan."
         heading = format_message(message, style="bold")
         heading[0].append(f"  [{label}]", style="not bold dim")  # The dashboard uses this name too.
         yield heading, held

@@ -293,7 +293,7 @@ async def test_terminal_gets_the_latest_changes_and_a_pipe_all(scene: Scene, com
     command.monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     latest = await command.run("history", *branch)
     assert (latest.count("delete"), latest.count("unlink"), "create" in latest) == (1, 1, False)
-    own, _, components = (await command.run("history", "sw1", *branch)).partition("2 components of sw1")
+    own, _, components = (await command.run("history", "sw1", *branch)).partition("belong to sw1 (2)")
     assert (own.index("delete") < own.index("create"), "create" in components) == (True, False)
 
     command.monkeypatch.setenv("COLUMNS", "80")

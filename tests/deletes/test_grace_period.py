@@ -295,7 +295,7 @@ async def test_drops_in_their_grace_period_add_up_until_the_loss_is_approved(net
     await net.sync(name_devices(12))
     assert not list_reasons(await net.sync(name_devices(7), GUARDED))
     held = await net.sync(name_devices(4), GUARDED, after=1)
-    assert list_reasons(held) == ["the source has lost more than half of its LabDevice objects (8 of 12)"]
+    assert list_reasons(held) == ["8 of 12 LabDevice objects are missing from the source"]
 
     if decision == "approval":
         await net.approve(held)
@@ -314,7 +314,7 @@ async def test_due_deletes_are_held_while_the_rest_of_their_loss_waits(net: Netw
     await net.sync(name_devices(7), GUARDED)
     await net.sync(name_devices(4), PlanOptions(), after=5)  # Without --prune, earlier drops do not count.
     due = await net.sync(name_devices(4), GUARDED, after=3)
-    assert list_reasons(due) == ["the source has lost more than half of its LabDevice objects (6 of 10)"]
+    assert list_reasons(due) == ["6 of 10 LabDevice objects are missing from the source"]
     assert len(net.read()) == 10
 
 

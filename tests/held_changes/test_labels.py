@@ -43,21 +43,21 @@ def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges
 
 
 @pytest.mark.parametrize(
-    ("names", "title"), [(["sw1 to core1"], "Rename sw1 to core1, and 4 related objects"), ([], "Rename 5 objects")]
+    ("names", "title"), [(["sw1 to core1"], "Rename sw1 to core1 (and 4 related objects)"), ([], "Rename 5 objects")]
 )
 def test_title_counts_the_renames_that_it_does_not_name(names: list[str], title: str) -> None:
     hold = Hold(cause="reassigned_ids", reason="it looks like a rename", is_guess=True)
     changes = PlannedChanges(renamed=5, names={"renamed": names})
-    assert label_request(changes, [hold]) == (title, "rename", "keep the names")
+    assert label_request(changes, [hold]) == (title, "rename", "keep the old names")
 
 
 @pytest.mark.parametrize(
     ("direct_deletes", "title"),
     [
         ({"Device": 17}, "Delete 17 objects"),
-        ({"Device": 1}, "Delete 1 Device and 16 components"),
-        ({"Device": 1, "Cable": 2}, "Delete 2 Cable, 1 Device and 14 components"),
-        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "Delete 5 objects and 12 components"),
+        ({"Device": 1}, "Delete 1 Device and 16 dependent objects"),
+        ({"Device": 1, "Cable": 2}, "Delete 2 Cable, 1 Device and 14 dependent objects"),
+        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "Delete 5 objects and 12 dependent objects"),
     ],
 )
 def test_title_without_names_tells_objects_from_their_components(direct_deletes: dict[str, int], title: str) -> None:
@@ -82,16 +82,16 @@ TAGS = [create("Tag", {"name": name}, {"name": name}) for name in "abcd"]
 @pytest.mark.parametrize(
     ("operations", "title"),
     [
-        ([SWITCH], "Delete sw1 and 16 components"),
-        ([CABLES[0], SWITCH], "Delete sw1, c0 and 16 components"),
+        ([SWITCH], "Delete sw1 and 16 dependent objects"),
+        ([CABLES[0], SWITCH], "Delete sw1, c0 and 16 dependent objects"),
         (
             [*CABLES[:48], delete("Address", "10.0.0.1/24"), SWITCH],
-            "Delete sw1, 10.0.0.1/24, 16 components and 48 other objects",
+            "Delete sw1, 10.0.0.1/24, 16 dependent objects and 48 other objects",
         ),
         (CABLES[:4], "Delete 4 objects"),
-        ([*CABLES, SWITCH], "Delete 101 Cable, 1 Device and 16 components"),
-        ([SWITCH, TAGS[0]], "Delete sw1 and 16 components; create a"),
-        ([SWITCH, *TAGS], "Delete sw1 and 16 components; create 4 objects"),
+        ([*CABLES, SWITCH], "Delete 101 Cable, 1 Device and 16 dependent objects"),
+        ([SWITCH, TAGS[0]], "Delete sw1 and 16 dependent objects; create a"),
+        ([SWITCH, *TAGS], "Delete sw1 and 16 dependent objects; create 4 objects"),
         ([delete("Device", "a\x1b[2J\u202e\n")], r"Delete a\u001b[2J\u202e\u000a"),
         ([delete("Device", "x" * 500)], f"Delete {'x' * 59}…"),
         ([delete("Credential", "hunter2", key="password")], "Delete (sensitive)"),

@@ -222,7 +222,7 @@ async def test_column_that_no_row_has_is_a_warning(pipeline: Pipeline) -> None:
     sites["filters"] = [{"field": "nmae", "operation": "is_empty"}]
     of_field, of_filter = (await pipeline.plan({"sites": [{"name": "dc1"}]}, [sites])).warnings
     assert "LabSite.description" in of_field
-    assert "sites has the column 'descripton'" in of_field
+    assert "'descripton' is missing from sites" in of_field
     assert "filters: no row of sites has nmae" in of_filter
 
 

@@ -105,7 +105,7 @@ async def test_renamed_site_keeps_its_racks_and_their_values_in_one_request(shee
     sheets.replace("York", "York DC")
 
     waiting = await sheets.sync()
-    assert get_labels(waiting).title == "Rename York to York DC, and 1 related object"
+    assert get_labels(waiting).title == "Rename York to York DC (and 1 related object)"
     assert sheets.read() == before
 
     await sheets.approve(waiting)

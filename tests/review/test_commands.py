@@ -50,7 +50,7 @@ def test_review_shows_origin(cli: CommandLine) -> None:
         assert output.stderr.splitlines()[-1].startswith(f"next: apply-ledger apply {run} --expected-checksum ")
     document = json.loads(cli.run("show", run, "--output", "json").stdout)
     (warning,) = document["origin"].pop("warnings")
-    assert "tags has the column 'description'" in warning
+    assert "'description' is missing from tags" in warning
     assert document["origin"] == {
         "configuration": str(cli.folder / "config.yml"),
         "location": str(cli.folder / "data"),
@@ -65,7 +65,7 @@ def test_review_repeats_planning_warnings(cli: CommandLine) -> None:
     planning = cli.run(*PLAN)
     warnings = [
         "unknown key descripton: ignored",
-        "tags has the column 'description'",
+        "'description' is missing from tags",
     ]
     assert [planning.stderr.count(warning) for warning in warnings] == [1, 1]
     assert "Warnings from planning" not in planning.stdout

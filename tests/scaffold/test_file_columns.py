@@ -238,7 +238,7 @@ def test_marker_in_a_later_poll_replaces_no_value(trial: Trial, sandbox: Running
     assert [by_host["sw2"] for by_host in values] == [None, "offline", 8, 80]
 
     sheet.write_text(sheet.read_text().replace("Memory", "RAM"))
-    assert "hosts has the column 'Memory'" in trial.run("sync", "--yes")
+    assert "'Memory' is missing from hosts" in trial.run("sync", "--yes")
     assert read_values(sandbox, "AcmeDevice", "memory_gb")["sw2"] == 8
 
 

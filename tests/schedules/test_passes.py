@@ -369,7 +369,7 @@ async def test_only_an_operator_sees_the_text_of_a_problem(site: Installation, p
 
 @pytest.mark.slow
 async def test_operator_sees_warnings_until_they_are_fixed(site: Installation, private_dsns: dict[str, str]) -> None:
-    warning = "tags has the column 'description'"
+    warning = "'description' is missing from tags"
     site.cli.source({"name": "a", "descripton": "misspelt"})
     for _ in range(2):  # The second pass commits nothing.
         status = await site.sync()

@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"the source no longer has {peer.short_label}, which is connected to this {unlink.node.kind}. "
-                f"The two stay connected until the {peer.kind} is deleted. That delete {delay.reason}"
+                f"{peer.short_label} is gone from the source, but is still connected to this {unlink.node.kind} in "
+                f"Infrahub. It stays connected until it is deleted. That delete {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -315,7 +315,7 @@ class _Delay(NamedTuple):
 _IN_GRACE = _Delay("happens after a waiting period (the setting `prune_after`)", "left_alone")
 _SCHEDULED = _Delay("needs a scheduled sync, or a sync with --prune", "left_alone")
 _BLOCKED = _Delay("is blocked by a problem (see `apply-ledger status`)", "problem")
-_IN_DOUBT = _Delay("waits for a decision, because the object might have been renamed instead", "held")
+_IN_DOUBT = _Delay("waits until a person has decided whether this was a rename instead", "held")
 
 
 class _DelayFinder:

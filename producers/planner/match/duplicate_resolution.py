@@ -190,13 +190,13 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"has a waiting change that will free the name (run {approval.run_id})"
+                change = f"wants to rename or delete the existing {row.kind} (run {approval.run_id})"
                 advice = (
                     f"sync source '{source}'" if approval.lifted else "approve that run or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "has a blocked rename that will free the name"
+                change = f"wants to rename the existing {row.kind}"
                 advice = f"correct the problems of source '{source}'"
             else:
                 continue
@@ -204,10 +204,10 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} cannot be created, because its name is already taken in Infrahub. "
+                    f"{row.label} cannot be created, because Infrahub already has one with that name. "
                     f"Source '{source}' {change}.",
-                    next_action=f"if your row describes a new object, {advice}. "
-                    "If your row describes the object that is already in Infrahub, sync with --force-conflicts",
+                    next_action=f"if your row is a different {row.kind}, {advice}. "
+                    f"If it is the same {row.kind}, sync with --force-conflicts to write your row's values to it",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

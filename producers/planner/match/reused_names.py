@@ -302,9 +302,9 @@ def _writes_former_value(matches: Matches, draft: Draft, field: str, former: For
 def _describe_move(draft: Draft) -> str:
     kind = draft.row.kind
     return (
-        f"{draft.record.location} may be out of date. In Infrahub, {format_object(kind, draft.row.ref.identity)} "
-        f"has been replaced by a new {kind} with the same name, but the row still describes the old one. "
-        f"Correct the row, or approve to write its values to the new {kind}"
+        f"{draft.record.location} may be out of date. The row was first synced to an earlier {kind}, "
+        f"but the name {format_object(kind, draft.row.ref.identity)} now belongs to a different one. "
+        f"If the row's values are right for the new {kind} too, approve. Otherwise, update the row"
     )
 
 

@@ -294,7 +294,7 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
             error = InvalidRowError(
-                f"{draft.row.label} cannot be renamed, because another object still has the new name.",
+                _describe_swap(draft),
                 next_action="if these objects are meant to swap names, first give one of them a temporary name in "
                 "Infrahub. Otherwise, reject the renames (see `apply-ledger status`)",
             )
@@ -315,6 +315,12 @@ def _diagnose_cycle(
                 next_action="give one of the objects a temporary value in the source or in Infrahub, and sync again",
             )
             yield _CircularDependency(draft, error, "swap")
+
+
+def _describe_swap(draft: Draft) -> str:
+    if draft.node is None or draft.node.ref == draft.row.ref:
+        return f"{draft.row.label} cannot be synced, because it needs a value or a link that another object still has."
+    return f"{draft.node.short_label} cannot be renamed to {draft.row.label}, because that name is still in use."
 
 
 def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:

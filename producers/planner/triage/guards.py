@@ -28,7 +28,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
         reason = (
-            f"{changed_settings}. The source does not list some objects that were synced before. "
+            f"{changed_settings}. Some objects are in Infrahub, but are missing from the source. "
             "A filter or a missing permission could be hiding them. Check that they are really gone"
         )
         hold = Hold(cause="source_changed", reason=reason)

@@ -30,7 +30,6 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.triage.wanted import WantedPlan
 from producers.planner.writes.operations import build_operation
 
-_REASON = "an earlier run removed a value from this object, and then failed. This change restores the value"
 _POSTPONED = "waits for the next sync, because this sync first restores the links that a failed run removed"
 
 
@@ -149,9 +148,10 @@ def _build_repair(
     differences = {}
     for name in missing:
         differences[name] = Difference(observed=line.differences[name].observed, desired=operation.field_values[name])
+    fields = " and ".join(f"`{name}`" for name in missing)
     narrowed = {
         "tier": operation.tier,
-        "reason": _REASON,
+        "reason": f"an earlier run changed {fields}, but could not finish. This change restores {fields}",
         "differences": differences,
         "peer_ids": {name: ids for name, ids in line.peer_ids.items() if name in missing},
         "protected": {name: owners for name, owners in line.protected.items() if name in missing},
