@@ -150,7 +150,8 @@ def test_status_lists_what_waits_for_a_person(cli: CommandLine) -> None:
     cli.source(*make_tags("a"), name="waiting")
     run_id = cli.sync("--prune", code=7)["held_run"]["run_id"]
     _, tasks = cli.expect(0, "status").split("Waiting for a person:")
-    assert f"waiting: Changes wait for a decision: Delete b and c. See `apply-ledger show {run_id}`" in tasks
+    assert 'waiting: The request "Delete b and c"' in tasks
+    assert f"`apply-ledger show {run_id}`" in tasks
 
 
 @pytest.mark.slow

@@ -149,7 +149,7 @@ def test_audit_report_lists_a_guard_that_an_option_has_waived(cli: CommandLine) 
     cli.source(*make_tags("a"))
     cli.sync("--prune", "--allow-rowcount-drop")
     report = cli.expect(0, *history)
-    assert "more than half of its BuiltinTag objects (2 of 3)" in report
+    assert "2 of 3 BuiltinTag objects" in report
     assert "--allow-rowcount-drop" in report
 
 

@@ -11,7 +11,15 @@ from hypothesis import strategies as st
 from markupsafe import Markup
 
 from ledger.core.errors import MAX_LISTED_FINDINGS, ApplyLedgerError, ErrorGroup, Finding, RefusalError
-from ledger.core.text import MAX_TEXT_LENGTH, escape_json, escape_text, sanitize_message, shorten_text, with_close_match
+from ledger.core.text import (
+    MAX_TEXT_LENGTH,
+    escape_json,
+    escape_text,
+    sanitize_message,
+    shorten_text,
+    split_sentences,
+    with_close_match,
+)
 from ledger.plan.describe import format_value, quote_name
 from ledger.web.dashboard.rendering import ENVIRONMENT
 
@@ -47,6 +55,25 @@ def test_small_limit_keeps_start_of_text(limit: int) -> None:
     assert shown.startswith("x" * (limit // 2))
     assert "…" in shown
     assert shorten_text("x" * limit, limit) == "x" * limit
+
+
+@pytest.mark.parametrize(
+    "sentences",
+    [
+        [""],
+        ["Site 'St. Louis' is missing.", "The source's ids changed.", "2 rows aren't synced."],
+        ['Site "Bob\'s \\". Annex" is missing.', "Create it."],
+        ['It was rejected (reason: "No. Ask Sam.").', "Run `sync --reason 'A. B'`."],
+        ["Read lab.Devices at 10.0.0.1, e.g. with curl."],
+    ],
+)
+def test_sentences_are_split_only_outside_names_values_and_commands(sentences: list[str]) -> None:
+    assert split_sentences(" ".join(sentences)) == sentences
+
+
+@given(message=st.text("aA1. '\"`()\\", max_size=20))
+def test_splitting_a_message_loses_nothing(message: str) -> None:
+    assert " ".join(split_sentences(message)) == message
 
 
 @given(document=st.recursive(ANY_TEXT, lambda inner: st.lists(inner) | st.dictionaries(ANY_TEXT, inner), max_leaves=5))

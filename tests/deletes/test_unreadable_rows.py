@@ -34,7 +34,7 @@ async def test_other_rows_are_applied_and_nothing_is_given_up(
     sheets.replace(GOOD, BAD)
     sheets.remove("sw3")  # Its port and its address have left files that can be read.
 
-    with pytest.raises(PlanRefusedError, match="Some rows"):
+    with pytest.raises(PlanRefusedError, match="some rows"):
         await sheets.sync(PlanOptions())
     results = [await sheets.sync(options) for _ in range(3)]
 

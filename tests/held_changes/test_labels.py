@@ -88,6 +88,7 @@ TAGS = [create("Tag", {"name": name}, {"name": name}) for name in "abcd"]
             [*CABLES[:48], delete("Address", "10.0.0.1/24"), SWITCH],
             "Delete sw1, 10.0.0.1/24, 16 dependent objects and 48 other objects",
         ),
+        ([delete("Cable", "a <-> b")], "Delete 'a <-> b'"),
         (CABLES[:4], "Delete 4 objects"),
         ([*CABLES, SWITCH], "Delete 101 Cable, 1 Device and 16 dependent objects"),
         ([SWITCH, TAGS[0]], "Delete sw1 and 16 dependent objects; create a"),

@@ -137,7 +137,7 @@ async def test_edit_of_another_field_follows_the_request_of_its_object(team: App
     result = await team.sync("abx", **later)
     assert (result.outcome, result.exit_code) == ("duplicate", ExitCode.APPROVAL_MISSING)
     assert set(result.plan.dispositions) == {"held"}
-    assert f"2 more changes, which will be planned after run {oldest}" in " ".join(result.plan.warnings)
+    assert f"2 more changes from the source must wait until run {oldest}" in " ".join(result.plan.warnings)
     assert await team.request("abx", **later) == oldest
     partial = await team.site.app.sync("config.yml", PlanOptions(only=("a",)))
     assert [item.outcome for item in partial.plan.selected] == ["held"]

@@ -45,7 +45,8 @@ async def test_kept_edit_stays_until_the_source_changes_and_then_waits(lab: Lab,
     await lab.sync("a", hosts(note=before, mtu=2), **KEEP)
     assert (lab.find("h").values["note"], lab.find("h").values["mtu"]) == ("mine", 2)
     line = get_line(await lab.plan("a", hosts(note=before, mtu=2), **KEEP), "h")
-    assert (line.action, line.reason) == ("skip", "the manual edit of note stays")
+    assert line.action == "skip"
+    assert "manual edit of `note` stays" in str(line.reason)
     assert list_holds(await lab.plan("a", hosts(note="b", mtu=2), **KEEP)) == ["manual_edit"]
 
 

@@ -426,9 +426,7 @@ async def test_renamed_column_is_held_even_if_it_was_only_half_filled(team: Asse
 
     renamed = [{"name": name, "Serial No.": serials.get(name, ""), "note": "leased"} for name in names]
     run = await team.plan("sheet", renamed, [HOSTS])
-    assert [hold.reason for hold in run.holds] == [
-        "5 of 5 LabHost objects have lost their serial in the source"
-    ]
+    assert [hold.reason for hold in run.holds] == ["5 of 5 LabHost objects have lost their serial in the source"]
     assert await team.lab.apply(run) is ExitCode.APPROVAL_MISSING
     await team.sync_netbox(*names)
     assert team.read("serial") == dict.fromkeys(names) | serials
@@ -517,7 +515,7 @@ async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam
     await team.sync_netbox(*REPLACED)
     plan = await team.plan("sheet", [row], mapping)
     assert is_settled(plan)
-    assert any("has 1 outdated row" in text and "'sw1-old'" in text for text in plan.warnings)
+    assert any("old name in 1 row" in text and "'sw1-old'" in text for text in plan.warnings)
 
     copies_port = await team.plan("sheet", [row | {"serial": "F9"}], mapping)
     assert list_held(copies_port) == [("LabPort", "reassigned_ids")]

@@ -85,7 +85,7 @@ async def test_guards_judge_the_full_plan(lab: Lab) -> None:
     await lab.sync("one", hosts(a={}, b={}, c={}))
     run = await lab.plan("one", hosts(c={}), only=["a"], prune=True)
     assert (list_operations(run), get_outcomes(run)) == ({"delete a"}, {"a": "held"})
-    assert "more than half" in run.selected[0].reason
+    assert "2 of 3 LabHost" in run.selected[0].reason
 
 
 async def test_only_a_selected_invalid_row_refuses_the_plan(lab: Lab) -> None:

@@ -147,7 +147,7 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> RemoteTe
 @pytest.mark.parametrize(
     ("command", "code", "text"),
     [
-        ("status", 0, "Changes wait for a decision"),
+        ("status", 0, "waits for a decision"),
         ("syncs second -o json", 0, "failing"),
         ("syncs secnod", 1, "Try 'second'"),
         ("syncs pause first", 1, "not scheduled"),

@@ -26,11 +26,10 @@ def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None
     write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
     saved = read_saved_plan(tmp_path)
 
-    assert (
-        "can confirm it. "
-        "Waiting (similar key), because it looks like another. + LabHost 'sw9' + LabHost 'sw10' "
-        "Waiting only because of the changes above: + LabHost 'needy'"
-    ) in " ".join(render_markdown(saved).split())
+    review = " ".join(render_markdown(saved).split())
+    assert "No second person" in review
+    assert "it looks like another. [similar key] + LabHost 'sw9' + LabHost 'sw10' " in review
+    assert "the changes above: + LabHost 'needy'" in review
     listing = ChangeList(operations, coverage)
     causes = [listing.build_change(item).hold for item in listing.filter("", None, None)]
     assert causes == ["dependant", "similar_key", "similar_key"]
@@ -48,11 +47,10 @@ def test_each_cause_names_its_changes_although_a_rule_holds_them_all(tmp_path: P
     header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
     write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
 
-    assert (
-        "Waiting (approval rule), because a rule says so. + LabHost 'sw1' + LabHost 'sw2' "
-        "Waiting (similar key), because it looks like another. + LabHost 'sw2' "
-        "Waiting (ledger behind), because events are lost. This concerns the whole plan."
-    ) in " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    review = " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    assert "a rule says so. [approval rule] + LabHost 'sw1' + LabHost 'sw2' " in review
+    assert "it looks like another. [similar key] + LabHost 'sw2' " in review
+    assert "the whole plan" in review.partition("events are lost. [ledger behind]")[2]
     listing = ChangeList(operations, coverage)
     examples = [summary.examples for summary in listing.summarise_holds(holds)]
     assert examples == [["LabHost 'sw1'", "LabHost 'sw2'"], ["LabHost 'sw2'"], []]

@@ -231,7 +231,7 @@ def test_marker_in_a_later_poll_replaces_no_value(trial: Trial, sandbox: Running
     trial.run("init", "--update", "--add", "Disk")
     trial.run("sync", "--yes")
     sheet.write_text(f"{header}sw1,N/A,Unknown,-1,-\nsw2,,Offline,8,-\n")
-    assert "no row of" not in trial.run("sync", "--yes").lower()
+    assert "is missing from" not in trial.run("sync", "--yes").lower()
 
     values = [read_values(sandbox, "AcmeDevice", name) for name in ("serial", "status", "memory_gb", "disk")]
     assert [by_host["sw1"] for by_host in values] == ["007", "active", 4, 80]

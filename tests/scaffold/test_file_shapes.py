@@ -60,4 +60,4 @@ def test_report_explains_the_name_of_a_directory_of_hosts(trial: Trial) -> None:
         (trial.folder / f"{name}.json").write_text(json.dumps({"serial": name.upper()}))
 
     output = trial.run("init", "--source", "json", "--source-setting", "directory=.")
-    assert "files of the folder" in output
+    assert "the folder's files" in output

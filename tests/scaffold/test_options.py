@@ -252,7 +252,7 @@ def test_report_has_a_line_for_each_column_and_then_the_problems_and_the_next_st
 
     assert output.splitlines()[:6] == [
         "The sync is named devices.",
-        "From DEVICES, the sync creates and updates AcmeDevice.",
+        "The rows of 'DEVICES' will become AcmeDevice objects.",
         "  Name      → name (key)",
         "  S/N       → serial",
         "  Owner     not mapped",
