@@ -163,7 +163,7 @@ def print_run(run: Run, *, verbose: bool, with_ids: bool = True) -> None:
     """Print a run's result and what needs attention to stdout.
 
     ``verbose`` adds the run's counts, positions and timeline. ``with_ids`` identifies each operation that has failed
-    or was retried, and lists its attempts.
+    or was retried, and lists its attempts. Without ``with_ids``, a run that has written nothing gets a plain sentence.
     """
     lines = [_format_result(run)]
     if run.is_empty and not with_ids:  # "no changes  applied" would read as one phrase.

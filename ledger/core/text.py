@@ -29,15 +29,17 @@ _QUERY_START = re.compile(r"[?#](?!query-sha256=[0-9a-f]{64}(?![0-9A-Za-z&=%]))"
 _TRAILING_PUNCTUATION = "'\"`,;:.)]}>"
 """Characters that may follow a URL in a sentence without being part of it."""
 _NON_ASCII = re.compile("[\x7f-\U0010ffff]")
+# A quotation that is never closed runs to the end. Retrying at each later quote would take quadratic time.
 _QUOTATION_OR_GAP = re.compile(
     r"""
-    (?<!\w)'.*?'(?!\w)    # A name. The apostrophe in "the source's ids" does not start one.
-    | "(?:\\.|[^"\\])*"   # A value, or the reason that a person gave.
-    | `[^`]*`             # A command.
+    (?<!\w)'.*?(?:'(?!\w)|$)  # A name. The apostrophe in "the source's ids" does not start one.
+    | "(?:\\.|[^"\\])*"?      # A value, or the reason that a person gave.
+    | `[^`]*`?                # A command.
     | \([^()]*\)
+    | \b[A-Z]\.\              # An initial, as in "J. Smith".
     | (?P<gap>(?<=\.)\ (?=[A-Z0-9]))
     """,
-    re.VERBOSE,
+    re.VERBOSE | re.DOTALL,
 )
 
 

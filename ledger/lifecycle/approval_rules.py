@@ -113,7 +113,7 @@ def _match_rules(
     deletes = [change for change in changes if change.cascade and not is_exempt_delete(change, exempt_kinds)]
     if rules.deletes and deletes:
         removed = {item.id for change in deletes for item in change.cascade}
-        note = f" (not counting any {' or '.join(sorted(exempt_kinds))})" if exempt_kinds else ""
+        note = " that your rules protect" if exempt_kinds else ""
         yield f"it deletes {format_count(len(removed), 'object')}{note}", {change.target for change in deletes}
 
     forced = list_forced_fields(changes)

@@ -14,10 +14,10 @@ BUFFER_LINES = 200
 """The number of lines per console call. Printing lines one by one is several times slower."""
 
 
-def format_message(message: str, *, prefix: str = "", style: str = "") -> list[Text]:
-    """Return a line for each sentence. The first has ``prefix`` and ``style``, and the others are indented."""
+def format_message(message: str, *, prefix: str = "") -> list[Text]:
+    """Return a line for each sentence of a message. The first line has ``prefix``, and the others are indented."""
     first, *others = split_sentences(message)
-    lines = [Text(prefix + first, style=style)]
+    lines = [Text(prefix + first)]
     for sentence in others:
         lines.append(Text(f"  {sentence}"))
     return lines

@@ -15,7 +15,6 @@ from typing import Any, Literal
 
 from rich.text import Text
 
-from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, shorten_text, split_sentences
 from ledger.lifecycle.approvals import Approval
 from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus, CoverageLine, describe_source_edits
@@ -110,9 +109,14 @@ def _print_write(printer: Printer, resource: Resource) -> None:
     printer.add_line(Text(f"{SIGNS[resource.action]} {name}", style=STYLES[resource.action]))
     _print_field_changes(printer, resource, indent=4)
     if resource.reason:
-        for sentence in split_sentences(format_sentence(shorten_text(resource.reason, _MAX_REASON_LENGTH))):
-            printer.add_line(Text(sentence, style="italic"), 4)
+        for sentence in split_sentences(_format_reason(resource.reason)):
+            printer.add_line(Text(f"# {sentence}", style="italic"), 4)
     _print_source_edits(printer, resource, indent=4)
+
+
+def _format_reason(reason: str) -> str:
+    # The first letter is not capitalised, because a reason can start with the name of a field.
+    return shorten_text(reason, _MAX_REASON_LENGTH).removesuffix(".") + "."
 
 
 def _print_source_edits(
@@ -149,7 +153,7 @@ def print_skipped(printer: Printer, resources: Sequence[Resource], *, detail: bo
         is_counted_in_problem = resource.has_problem and not detail
         is_explained = is_counted_in_problem or resource.is_skipped_delete or resource.conflicts
         if resource.action == "skip" and not is_explained:
-            reason = format_sentence(shorten_text(resource.reason or "no reason is recorded", _MAX_REASON_LENGTH))
+            reason = _format_reason(resource.reason or "no reason is recorded")
             names_by_reason[resource.disposition][reason].append(format_object(resource.kind, resource.identity))
     for disposition in (None, *reversed(DISPOSITIONS)):  # The section on the causes of problems comes next.
         title = "With a problem" if disposition == "problem" else label_disposition(disposition).capitalize()
@@ -540,7 +544,7 @@ def print_holds(
             text = _format_with_cascade(change)
             if previous_key := get_previous_key(change):
                 old_name = format_object(change.kind, change.identity | previous_key)
-                text.append(f"  renamed from {old_name}", style="italic")
+                text.append(f"  previously {old_name}", style="italic")
             if change.target in ledger.rejected:
                 text.append("  rejected", style="bold")
             printer.add_line(text, 4)
@@ -555,9 +559,7 @@ def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext
     for claim in saved.claims or ():
         if claim.loss is None:
             continue
-        heading = (
-            "The source no longer supplies the following. They stay in Infrahub, and other sources may change them:"
-        )
+        heading = "The source no longer supplies the following, so other sources may overwrite them:"
         line = format_object(claim.kind, claim.loss.identity)
         if claim.loss.is_rename and claim.claim and claim.claim.identity:
             heading = "The source now identifies these objects by a different key, which is not written to Infrahub:"
@@ -609,13 +611,15 @@ def _group_by_cause(
     changes = [*sort_deletes(resources), *writes]
     for label, reason, held in group_by_cause(holds, changes):
         is_rule = needs_approver(hold for hold in holds if hold.label == label)
-        verdict = "This plan needs approval" if is_rule else "A safety check has flagged this plan"
+        verdict = "Approval is required for this plan" if is_rule else "A safety check has flagged this plan"
         message = shorten_text(f"{verdict}, because {reason}.", _MAX_HOLD_TEXT_LENGTH)
         # Changes that are not listed here are either losses, which follow, or of a kind that is not shown.
         if not held and not _names_changes(saved, holds, label):
             message += " Approving or rejecting applies to the whole plan."
-        heading = format_message(message, style="bold")
-        heading[0].append(f"  [{label}]", style="not bold dim")  # The dashboard uses this name too.
+        headline, *details = split_sentences(message)
+        heading = [Text.assemble((headline, "bold"), (f"  [{label}]", "dim"))]
+        # A plan gives its own reasons. The dot keeps a forged one from passing for a line such as "Approved by ...".
+        heading += [Text(f"  · {detail}") for detail in details]
         yield heading, held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.

@@ -64,6 +64,7 @@ def test_small_limit_keeps_start_of_text(limit: int) -> None:
         ["Site 'St. Louis' is missing.", "The source's ids changed.", "2 rows aren't synced."],
         ['Site "Bob\'s \\". Annex" is missing.', "Create it."],
         ['It was rejected (reason: "No. Ask Sam.").', "Run `sync --reason 'A. B'`."],
+        ["It was rejected by J. Smith.", "Ask them."],
         ["Read lab.Devices at 10.0.0.1, e.g. with curl."],
     ],
 )

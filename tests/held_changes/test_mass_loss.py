@@ -30,7 +30,7 @@ async def test_emptied_value_link_or_list_is_held_even_if_nothing_is_written(lab
     emptied: list[tuple[str, Any]] = [("note", None), ("note", ""), ("place", None), ("tags", [])]
     for field, empty in emptied:
         run = await lab.plan("a", hosts(6, changed=5, **{field: empty}))
-        assert list_reasons(run) == [f"5 of 6 LabHost objects have lost their {field} in the source"]
+        assert list_reasons(run) == [f"5 of 6 LabHost.{field} values are missing from the source"]
     assert not list_reasons(await lab.plan("a", hosts(6, changed=6, mtu=0)))
 
 
@@ -54,7 +54,7 @@ async def test_field_is_measured_against_the_objects_that_had_a_value(lab: Lab, 
     for field, blank in empty.items():
         blanked = {name: row | {field: blank} for name, row in inventory["Host"].items()}
         run = await lab.plan("a", inventory | {"Host": blanked}, entries=entries)
-        assert list_reasons(run) == [f"6 of 6 LabHost objects have lost their {field} in the source"]
+        assert list_reasons(run) == [f"6 of 6 LabHost.{field} values are missing from the source"]
 
 
 async def test_first_pass_is_measured_against_the_values_that_it_finds(lab: Lab) -> None:
@@ -65,7 +65,7 @@ async def test_first_pass_is_measured_against_the_values_that_it_finds(lab: Lab)
     mirror = {"on_drift": "overwrite"}
     assert not list_reasons(await lab.plan("a", hosts(12, changed=5, note=None), config=mirror))
     assert list_reasons(await lab.plan("a", hosts(12, changed=7, note=None), config=mirror)) == [
-        "7 of 12 LabHost objects have lost their note in the source"
+        "7 of 12 LabHost.note values are missing from the source"
     ]
 
 

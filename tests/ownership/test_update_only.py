@@ -426,7 +426,7 @@ async def test_renamed_column_is_held_even_if_it_was_only_half_filled(team: Asse
 
     renamed = [{"name": name, "Serial No.": serials.get(name, ""), "note": "leased"} for name in names]
     run = await team.plan("sheet", renamed, [HOSTS])
-    assert [hold.reason for hold in run.holds] == ["5 of 5 LabHost objects have lost their serial in the source"]
+    assert [hold.reason for hold in run.holds] == ["5 of 5 LabHost.serial values are missing from the source"]
     assert await team.lab.apply(run) is ExitCode.APPROVAL_MISSING
     await team.sync_netbox(*names)
     assert team.read("serial") == dict.fromkeys(names) | serials

@@ -105,9 +105,7 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
             await window.open("/")
             await sign_in(window, "ada")
-            await expect(page.locator("#attention")).to_contain_text(
-                f"Delete {RETIRED_ROUTER} and 16 dependent objects"
-            )
+            await expect(page.locator("#attention")).to_contain_text(f"Delete {RETIRED_ROUTER} and 16 dependent")
             await attend_to(window, "netbox", RETIRED_ROUTER)
             await expect(page.locator("button[value=approve]")).to_have_count(0)
             await page.locator(".menu summary").click()
@@ -131,9 +129,7 @@ async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:
             await window.open("/")
             await expect(page.locator("#attention li")).to_have_count(0)
             await expect(page.locator("#latest")).to_contain_text("discovery: 1 updated")
-            await expect(page.locator("#latest")).to_contain_text(
-                f"netbox: Delete {RETIRED_ROUTER} and 16 dependent objects"
-            )
+            await expect(page.locator("#latest")).to_contain_text(f"netbox: Delete {RETIRED_ROUTER} and 16 dependent")
             await expect(page.locator("#latest")).to_contain_text(
                 f"assets: Overwrite the manual edit of {EDITED_SWITCH}"
             )

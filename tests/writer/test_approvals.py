@@ -94,7 +94,7 @@ def get_note(lab: Lab) -> str:
             {"deletes": {"except": ["LabHots"]}},
             hosts(a="1"),
             PRUNE,
-            ["it deletes 1 object (not counting any LabHots)"],
+            ["it deletes 1 object that your rules protect"],
         ),
         ({"deletes": {"except": ["LabHost"]}, "kinds": ["LabHost"]}, hosts(a="1"), PRUNE, ["it changes LabHost"]),
         ({"deletes": True, "more_than": 1}, hosts(a="2"), {}, None),

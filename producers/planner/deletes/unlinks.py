@@ -414,7 +414,7 @@ def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
         reason = f"was {held.approval.describe_rejection()}"
         return _Delay(reason, "rejected", is_kept=held.keeps_objects)
-    return _Delay(f"waits for a decision in run {held.approval.run_id}", "held")
+    return _Delay(f"is waiting in run {held.approval.run_id}", "held")
 
 
 # Planning as if the rows had not changed

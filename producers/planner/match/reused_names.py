@@ -32,7 +32,6 @@ from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.former_values import FormerValue, RowName
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.claims import Claim
-from ledger.plan.describe import format_object
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import MAX_EXAMPLES
@@ -299,27 +298,19 @@ def _writes_former_value(matches: Matches, draft: Draft, field: str, former: For
     return not is_blank(cell) and same_value(attribute, cell, former.claim.values.get(former.field))
 
 
-def _describe_move(draft: Draft) -> str:
-    kind = draft.row.kind
-    return (
-        f"{draft.record.location} may be out of date. The row was first synced to an earlier {kind}, "
-        f"but the name {format_object(kind, draft.row.ref.identity)} now belongs to a different one. "
-        f"If the row's values are right for the new {kind} too, approve. Otherwise, update the row"
-    )
-
-
 def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mapping[str, str]) -> ComputedPlan:
     matches, drafts = computed.matches, computed.drafts
     holds = {}
-    holds_by_kind: dict[str, Hold] = {}
     moves: dict[str, TargetId] = {}  # The held move to or from each node.
     for draft in drafts:
         kind, former_id = draft.row.kind, origins.get(draft.desired.id)
         if former_id is None:
             continue
-        if kind not in holds_by_kind:  # The first row is the example for its kind. A review lists all of them.
-            holds_by_kind[kind] = Hold(cause="reassigned_ids", reason=_describe_move(draft), kind=kind)
-        holds[draft.record] = holds_by_kind[kind]
+        reason = (
+            f"a row may be out of date. The row was written for one {kind}, but its name now belongs to a different "
+            f"{kind} in Infrahub. If the row's values are right for that one too, approve. Otherwise, update the row"
+        )
+        holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
         if matches.get_row(former_id) is None:  # Until the move, the former node's claim must remember the row.
             moves[former_id] = draft.operation.target

@@ -286,6 +286,7 @@ def _diagnose_cycle(
     doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
     replaced = _find_replaced_in_cycle(cycle, preconditions)
     for draft in cycle:
+        names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
         if has_only_creates:
             error = InvalidRowError(
                 f"{draft.row.label} is part of a cycle of mandatory references: {path}.",
@@ -293,11 +294,7 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
-            error = InvalidRowError(
-                _describe_swap(draft),
-                next_action="if these objects are meant to swap names, first give one of them a temporary name in "
-                "Infrahub. Otherwise, reject the renames (see `apply-ledger status`)",
-            )
+            error = _build_doubted_swap_error(draft, names)
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)
         elif replaced is not None:
@@ -308,7 +305,6 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "replaced while in use")
         else:
-            names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a link"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
@@ -317,10 +313,16 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "swap")
 
 
-def _describe_swap(draft: Draft) -> str:
-    if draft.node is None or draft.node.ref == draft.row.ref:
-        return f"{draft.row.label} cannot be synced, because it needs a value or a link that another object still has."
-    return f"{draft.node.short_label} cannot be renamed to {draft.row.label}, because that name is still in use."
+def _build_doubted_swap_error(draft: Draft, fields: Sequence[str]) -> InvalidRowError:
+    subject = f"{draft.row.label} cannot be synced"
+    if draft.node is not None and draft.node.ref != draft.row.ref:
+        subject = f"{draft.node.short_label} cannot be renamed to {draft.row.label}"
+    needed = " and ".join(fields) or "value"
+    return InvalidRowError(
+        f"{subject}, because another object still has that {needed}.",
+        next_action=f"if the objects are meant to swap, first give one of them a temporary {needed} in Infrahub. "
+        "Otherwise, reject the renames (see `apply-ledger status`)",
+    )
 
 
 def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:

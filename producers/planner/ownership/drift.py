@@ -203,7 +203,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:
     """Return an object with the reason why a field differs from its row."""
     is_create_only = item.record.entry.get_field(name).create_only
-    reason = f"the manual edit of `{name}` stays, so the source's value is not written"
+    reason = f"the manual edit of `{name}` stays, although the source has a different value"
     if is_create_only:
         reason = f"its {name} is create_only, so it is not updated"
     kept_edits = item.kept_edits if is_create_only else item.kept_edits | {name}

@@ -56,7 +56,7 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
     if current is None or confirmed is None:  # A document or a revert has no such settings.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.
-        return f"{format_sources(context.source)} is new"
+        return f"nobody has confirmed yet that the settings of {format_sources(context.source)} are right"
     changed = [_SETTING_NAMES.get(name, name) for name in current if current[name] != confirmed.get(name)]
     if not changed:
         return None

@@ -50,7 +50,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
 
 def build_repair_hold(destination_change: str) -> Hold:
     """Return the hold on a repair, given a clause that says how Infrahub or the ledger was replaced or restored."""
-    advice = "If that is expected, approve the plan to bring Infrahub back in line with the source"
+    advice = "Check the changes, and approve them to bring Infrahub back in line with the source"
     return Hold(cause="destination_changed", reason=f"{destination_change}. {advice}")
 
 

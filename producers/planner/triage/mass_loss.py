@@ -322,7 +322,7 @@ def _hold_lost_values(context: PlanningContext, matches: Matches, lost_nodes: _L
             lost = lost_nodes[kind, field]
             total = len(filled[field].union(lost))
             if 2 * len(lost) > total:
-                reason = f"{len(lost):,} of {total:,} {kind} objects have lost their {field} in the source"
+                reason = f"{len(lost):,} of {total:,} {kind}.{field} values are missing from the source"
                 yield Hold(cause="mass_delete", reason=reason, kind=kind, field=field)
 
 

@@ -183,7 +183,7 @@ def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dic
 
 def _skip_until_next_proposal(content: PlanContent, in_held_plan: Set[TargetId]) -> dict[TargetId, str]:
     """Skip the writes of the safe plan. Its claims need no proposal, so they do not wait."""
-    reason = "will go into the next Proposed Change. First merge or close the one that is open now"
+    reason = "will go into the next Proposed Change. An earlier Proposed Change must be merged or closed first"
     return dict.fromkeys(content.written_targets - in_held_plan, reason)
 
 
