@@ -314,13 +314,16 @@ def _diagnose_cycle(
 
 
 def _build_doubted_swap_error(draft: Draft, fields: Sequence[str]) -> InvalidRowError:
-    subject = f"{draft.row.label} cannot be synced"
-    if draft.node is not None and draft.node.ref != draft.row.ref:
-        subject = f"{draft.node.short_label} cannot be renamed to {draft.row.label}"
-    needed = " and ".join(fields) or "value"
+    swaps_key = any(name in draft.row.ref.identity for name in fields)
+    if swaps_key and draft.node is not None:
+        problem = f"{draft.node.short_label} cannot be renamed to {draft.row.label}, because that name is still in use."
+        remedy = "give one of them a temporary name"
+    else:
+        problem = f"{draft.row.label} needs a unique value or a link that another object still has."
+        remedy = "give one of them a temporary value"
     return InvalidRowError(
-        f"{subject}, because another object still has that {needed}.",
-        next_action=f"if the objects are meant to swap, first give one of them a temporary {needed} in Infrahub. "
+        problem,
+        next_action=f"if the objects are meant to swap, first {remedy} in Infrahub. "
         "Otherwise, reject the renames (see `apply-ledger status`)",
     )
 
