@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import re
 import sys
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
@@ -292,7 +293,9 @@ async def test_terminal_gets_the_latest_changes_and_a_pipe_all(scene: Scene, com
     command.monkeypatch.setenv("COLUMNS", "200")
     command.monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     latest = await command.run("history", *branch)
-    assert (latest.count("delete"), latest.count("unlink"), "create" in latest) == (1, 1, False)
+    # The objects of one write are sorted by id, and the port's id is random. So any two of the objects can be shown.
+    names = re.findall(r"(?:delete|unlink) +\w+ +(\w+)", latest)
+    assert (len(names), len(set(names)), "create" in latest) == (2, 2, False)
     own, _, components = (await command.run("history", "sw1", *branch)).partition("belong to sw1 (2)")
     assert (own.index("delete") < own.index("create"), "create" in components) == (True, False)
 
