@@ -483,7 +483,7 @@ def test_next_pass_checks_a_lost_create_although_it_has_nothing_to_write(cli: Co
 
 @pytest.mark.slow
 def test_plan_and_revert_warn_of_a_kind_outside_the_scope_and_apply_refuses_it(cli: CommandLine) -> None:
-    warning = "which is outside the scope of source 'tags'. The writer will refuse"
+    warning = "outside the scope of source 'tags'.\n  The writer will refuse"
     cli.source({"name": "a"})
     applied = cli.plan()
     cli.summary(cli.apply(applied), 0)

@@ -48,7 +48,7 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
 
     # On a host without the destination's token, the run is only queued.
     elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(cli.folder / "empty"), "INFRAHUB_API_TOKEN": ""}
-    assert "(approval rule), because it deletes 1 object" in cli.expect(0, "show", waiting, **elsewhere)
+    assert "it deletes 1 object.  [approval rule]" in cli.expect(0, "show", waiting, **elsewhere)
     assert (cli.read(0, *approve, **approver, **elsewhere)["state"], cli.mutations()) == ("approved", 3)
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
@@ -100,7 +100,7 @@ def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) ->
 
     assert "BuiltinTag 'b'  rejected" in cli.expect(0, "show", run)
     review = cli.expect(0, "show", remainder, "--output", "markdown")
-    assert ("(mass delete)" in review, "BuiltinTag 'c'" in review, "BuiltinTag 'b'" in review) == (True, True, False)
+    assert ("[mass delete]" in review, "BuiltinTag 'c'" in review, "BuiltinTag 'b'" in review) == (True, True, False)
     applied = cli.read(0, "approve", remainder, "--reason", "retired", "--actor", "ada")
     assert (applied["state"], applied["releaser"]["name"], cli.mutations()) == ("applied", "ada", 4)
 

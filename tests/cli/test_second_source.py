@@ -89,8 +89,7 @@ def test_pass_names_three_rows_without_an_object_and_status_leads_to_all(cli: Co
     statuses = cli.read(0, "status")
     (status,) = (item for item in statuses if item["branch"] == cli.branch)
     assert (status["state"], status["unmatched_rows"]) == ("in_sync", 5)
-    assert (
-        f"Infrahub has no object to update for 5 rows. See `apply-ledger show {status['last_plan']} --detail`"
-        in cli.expect(0, "status")
+    assert f"5 rows. See `apply-ledger show {status['last_plan']} --detail`" in " ".join(
+        cli.expect(0, "status").split()
     )
     assert re.findall(r"BuiltinTag '(.)'", cli.expect(0, "show", status["last_plan"], "--detail")) == list("vwxyz")

@@ -212,7 +212,7 @@ async def test_pass_names_three_objects_whose_values_it_stops_stating(lab: Lab) 
     run = await lab.sync("sheet", {"Host": remaining | {"sw9": {"note": "G"}}}, **ENRICHES)
 
     (warning,) = run.warnings
-    for phrase in ("4 values that source 'sheet'", "note of LabHost 'sw1'", "note of LabHost 'sw3'", "1 more object"):
+    for phrase in ("'sheet' has stopped supplying 4 values", "'sw1' keeps its current note", "'sw3'", "1 more object"):
         assert phrase in warning
     assert not (await lab.sync("sheet", {"Host": remaining | {"sw9": {"note": ""}}}, **ENRICHES)).warnings
 

@@ -327,7 +327,7 @@ def test_export_without_a_converted_column_erases_nothing(trial: Trial, cli_data
     output = trial.run("sync", "--yes")
 
     assert read_values(sandbox, "AcmeDevice", "power_state") == {"sw1": "powered_on"}
-    assert "no longer supplies" in output
+    assert "has stopped supplying" in output
 
 
 def test_columns_without_a_value_are_mapped_to_empty_fields(trial: Trial) -> None:

@@ -44,7 +44,7 @@ def test_export_gives_devices_with_their_peers_and_stores_nothing_twice(trial: T
     assert [operation.kind for operation in trial.plan()].count("LocationRack") == 2
     created = re.search(r"(\d+) created", trial.run(*SYNC))
     assert created
-    assert f"will create {created[1]} objects in all" in report
+    assert f"will create {created[1]} objects" in report
     assert not trial.plan()
     assert "Nothing is new." in trial.run("init", "--update")
 

@@ -146,7 +146,7 @@ async def test_changed_source_holds_only_deletes_and_no_command_gets_around_the_
     assert (await sync_without("x", "new")).state == "in_sync"  # It has seen every known row.
     status = await sync_without("c", "newer")
     assert (status.state, status.error, site.read()) == ("waiting", None, {"a": "newer", "b": "newer", "c": "new"})
-    assert "as an approver" in site.cli.expect(7, *SYNC, "--prune", "--allow-rowcount-drop")
+    assert "needs an approver" in site.cli.expect(7, *SYNC, "--prune", "--allow-rowcount-drop")
     site.cli.expect(3, "approve", str(status.waiting_run), "--reason", "mine")
     assert len(site.read()) == 3
 
