@@ -286,7 +286,6 @@ def _diagnose_cycle(
     doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
     replaced = _find_replaced_in_cycle(cycle, preconditions)
     for draft in cycle:
-        names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
         if has_only_creates:
             error = InvalidRowError(
                 f"{draft.row.label} is part of a cycle of mandatory references: {path}.",
@@ -294,7 +293,12 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
-            error = _build_doubted_swap_error(draft, names)
+            error = InvalidRowError(
+                f"{draft.row.label} cannot be synced, because the source's renames would make it swap places with "
+                "another object.",
+                next_action="if the renames are a mistake, reject them (see `apply-ledger status`). "
+                "If the swap is intended, first give one of the objects a temporary name or value in Infrahub",
+            )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)
         elif replaced is not None:
@@ -305,27 +309,13 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "replaced while in use")
         else:
+            names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
             swapped = f"its {' and '.join(names)}" if names else "a unique value or a link"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
                 next_action="give one of the objects a temporary value in the source or in Infrahub, and sync again",
             )
             yield _CircularDependency(draft, error, "swap")
-
-
-def _build_doubted_swap_error(draft: Draft, fields: Sequence[str]) -> InvalidRowError:
-    swaps_key = any(name in draft.row.ref.identity for name in fields)
-    if swaps_key and draft.node is not None:
-        problem = f"{draft.node.short_label} cannot be renamed to {draft.row.label}, because that name is still in use."
-        remedy = "give one of them a temporary name"
-    else:
-        problem = f"{draft.row.label} needs a unique value or a link that another object still has."
-        remedy = "give one of them a temporary value"
-    return InvalidRowError(
-        problem,
-        next_action=f"if the objects are meant to swap, first {remedy} in Infrahub. "
-        "Otherwise, reject the renames (see `apply-ledger status`)",
-    )
 
 
 def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
