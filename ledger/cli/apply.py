@@ -54,7 +54,7 @@ from ledger.cli.runs import print_advice, print_run
 from ledger.cli.targets import DestinationOptions
 from ledger.core.errors import UsageError
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import format_count, shorten_text
+from ledger.core.text import format_count, quote_reason
 from ledger.events.commit import FreshnessMode, Policy, PolicyChanges
 from ledger.lifecycle.approvals import Approval, Decision
 
@@ -437,7 +437,7 @@ def approve(
 
 
 def _confirm_lift(rejection: Decision, *, yes: bool) -> bool:
-    print_warning(f"This run was rejected by {rejection.principal}: {shorten_text(rejection.reason)}")
+    print_warning(f"This run was rejected by {rejection.principal}: {quote_reason(rejection.reason)}")
     if yes:
         return True
     require_terminal("lifting the rejection", "add --yes to lift the rejection")

@@ -50,7 +50,7 @@ from ledger.cli.output import (
     write_records,
     write_stream_header,
 )
-from ledger.core.text import escape_json, escape_text, format_count
+from ledger.core.text import escape_json, escape_text, format_count, quote_reason
 from ledger.events.catalog import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
@@ -631,7 +631,7 @@ def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
 
 
 def _format_reason(reason: str | None) -> str:
-    return f'. Reason: "{reason}"' if reason else ""
+    return f". Reason: {quote_reason(reason)}" if reason else ""
 
 
 def _print_changed_mappings(entries: Sequence[HistoryEntry | FieldChange]) -> None:

@@ -29,7 +29,7 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.errors import ConfigurationError, NotFoundError
-from ledger.core.text import format_count
+from ledger.core.text import format_count, quote_reason
 from ledger.lifecycle.freezes import Freeze
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer, format_message
@@ -246,7 +246,7 @@ def _describe_concern(settings: Settings, status: SyncStatus, concern: Concern) 
 
 def _describe_pause(status: SyncStatus) -> str:
     # After a revert, the next sync would repeat the reverted change unless the source has been corrected.
-    reason = f": {status.pause_reason.removesuffix('.')}" if status.pause_reason else ""
+    reason = f": {quote_reason(status.pause_reason)}" if status.pause_reason else ""
     return (
         f"Paused by {status.pauser}{reason}. "
         f"To continue, check that the source is correct, and run `apply-ledger syncs unpause {status.name}`."

@@ -164,6 +164,11 @@ def format_sources(*names: str) -> str:
     return f"{noun} {' and '.join(quoted)}"
 
 
+def quote_reason(reason: str) -> str:
+    """Quote the reason that a person gave, so that no part of the reason can pass for a message of apply-ledger."""
+    return shorten_text(json.dumps(reason, ensure_ascii=False))
+
+
 def join_reasons(reasons: Iterable[str]) -> str:
     """Join clauses as separate sentences. The result is a clause again: it starts as given, and has no full stop."""
     text = ""

@@ -24,7 +24,7 @@ from typing import Literal
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ledger.core.principal import Principal
-from ledger.core.text import MAX_TEXT_LENGTH
+from ledger.core.text import quote_reason
 from ledger.events.catalog import (
     START_KINDS,
     ApprovalRequested,
@@ -38,7 +38,6 @@ from ledger.events.catalog import (
     StoredEvent,
 )
 from ledger.lifecycle.transfers import TransferHistory
-from ledger.plan.describe import format_value
 from ledger.plan.errors import ProposalOpenError
 from ledger.plan.holds import Hold, HoldCause
 
@@ -223,9 +222,7 @@ class Approval(BaseModel):
     def describe_rejection(self) -> str:
         """Return who rejected the plan, why, and how to lift the rejection."""
         decision = self.decision
-        who = "nobody"
-        if decision is not None:
-            who = f"{decision.principal.name} (reason: {format_value(decision.reason, limit=MAX_TEXT_LENGTH)})"
+        who = f"{decision.principal.name} (reason: {quote_reason(decision.reason)})" if decision else "nobody"
         command = f"apply-ledger approve {self.run_id} --reason TEXT --yes"
         return f"rejected by {who}. If it should go ahead after all, run `{command}`, and sync again"
 

@@ -623,7 +623,7 @@ def _group_by_cause(
         yield heading, held
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield [Text("These changes wait too, because they depend on the changes above:", style="bold")], dependents
+        yield [Text("These changes are included, because they depend on the changes above:", style="bold")], dependents
 
 
 def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:

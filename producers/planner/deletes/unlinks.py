@@ -83,8 +83,8 @@ def find_unlinks(
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
-                f"{peer.short_label} is gone from the source, but is still connected to this {unlink.node.kind} in "
-                f"Infrahub. It stays connected until it is deleted. That delete {delay.reason}"
+                f"this {unlink.node.kind} stays connected to {peer.short_label} for now. "
+                f"That {peer.kind} {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
@@ -305,17 +305,18 @@ class DroppedNodes:
 
 
 class _Delay(NamedTuple):
-    """Why a delete is not made. ``reason`` completes "That delete ..."."""
+    """Why a delete is not made. ``reason`` completes "That port ..."."""
 
     reason: str
     disposition: Disposition
     is_kept: bool = False
 
 
-_IN_GRACE = _Delay("happens after a waiting period (the setting `prune_after`)", "left_alone")
-_SCHEDULED = _Delay("needs a scheduled sync, or a sync with --prune", "left_alone")
-_BLOCKED = _Delay("is blocked by a problem (see `apply-ledger status`)", "problem")
-_IN_DOUBT = _Delay("waits until a person has decided whether this was a rename instead", "held")
+_GONE = "is gone from the source"
+_IN_GRACE = _Delay(f"{_GONE}, and can be deleted from Infrahub after a waiting period (`prune_after`)", "left_alone")
+_SCHEDULED = _Delay(f"{_GONE}, but only a scheduled sync or a sync with --prune deletes it", "left_alone")
+_BLOCKED = _Delay(f"{_GONE}, but cannot be deleted until a problem is fixed (see `apply-ledger status`)", "problem")
+_IN_DOUBT = _Delay("seems to have been renamed in the source, and the rename is waiting for a decision", "held")
 
 
 class _DelayFinder:
@@ -412,9 +413,9 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
 
 def _describe_request(held: HeldChange) -> _Delay:
     if held.is_rejected:
-        reason = f"was {held.approval.describe_rejection()}"
+        reason = f"{_GONE}, but its delete was {held.approval.describe_rejection()}"
         return _Delay(reason, "rejected", is_kept=held.keeps_objects)
-    return _Delay(f"is waiting in run {held.approval.run_id}", "held")
+    return _Delay(f"{_GONE}, and its delete is waiting in run {held.approval.run_id}", "held")
 
 
 # Planning as if the rows had not changed

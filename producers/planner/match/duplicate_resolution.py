@@ -190,13 +190,13 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"wants to rename or delete the existing {row.kind} (run {approval.run_id})"
+                change = f"will stop using that name when its run {approval.run_id} is applied"
                 advice = (
                     f"sync source '{source}'" if approval.lifted else "approve that run or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = f"wants to rename the existing {row.kind}"
+                change = "will stop using that name when its rename is applied"
                 advice = f"correct the problems of source '{source}'"
             else:
                 continue
@@ -204,10 +204,9 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} cannot be created, because Infrahub already has one with that name. "
-                    f"Source '{source}' {change}.",
-                    next_action=f"if your row is a different {row.kind}, {advice}. "
-                    f"If it is the same {row.kind}, sync with --force-conflicts to write your row's values to it",
+                    f"{row.label} cannot be created yet, because its name is still in use. Source '{source}' {change}.",
+                    next_action=f"to free the name, {advice}. "
+                    f"To overwrite the existing {row.kind} with your row instead, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

@@ -198,12 +198,16 @@ def _list_missing_identifiers(mapped: KindMapping, record: SourceRecord) -> list
 
 def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: Sequence[str]) -> ApplyLedgerError:
     parts = ", ".join(f"{name} is {_describe_missing(record, name)}" for name in missing)
+    advice = "fill in the missing value in the source, or leave out such rows with a filter in the mapping"
+    given = {*record.values, *record.references, *record.null_references}
+    if not given.issuperset(missing):  # A misspelt heading is the usual cause.
+        advice = f"check that the source has this column, spelt as in the mapping. If it does, {advice}"
     return UnkeyedCreateRefusedError(
         f"{record.label} has an incomplete key: {parts}.",
         checked=f"the key of {record.label}",
         expected=f"a usable value for each of the identifiers {', '.join(mapped.identifiers)}",
         found=parts,
-        next_action="fill in the missing value in the source, or leave out such rows with a filter in the mapping",
+        next_action=advice,
     )
 
 

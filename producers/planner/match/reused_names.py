@@ -307,8 +307,9 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a row may be out of date. The row was written for one {kind}, but its name now belongs to a different "
-            f"{kind} in Infrahub. If the row's values are right for that one too, approve. Otherwise, update the row"
+            f"it would copy an old {kind}'s values to its replacement. This happens when a {kind} is replaced under "
+            "the same name, but a row in this source is not updated. "
+            "Approve if the values are right for the replacement. Otherwise, update the row"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

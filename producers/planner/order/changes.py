@@ -294,10 +294,9 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubts_row_ids:
             error = InvalidRowError(
-                f"{draft.row.label} cannot be synced, because the source's renames would make it swap places with "
-                "another object.",
-                next_action="if the renames are a mistake, reject them (see `apply-ledger status`). "
-                "If the swap is intended, first give one of the objects a temporary name or value in Infrahub",
+                f"{draft.row.label} cannot be synced, because it depends on renames that look like a mistake.",
+                next_action="review the renames (see `apply-ledger status`), and reject them if they are wrong. "
+                "If the objects should really swap names or values, do the swap by hand in Infrahub",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)

@@ -51,12 +51,12 @@ _CONNECTION_SETTINGS = (
 
 
 def describe_changed_settings(context: PlanningContext) -> str | None:
-    """Return a clause on how the source's settings differ from the confirmed ones, or None if they do not."""
+    """Return why the source's settings could explain missing objects, as a clause, or None if they are confirmed."""
     current, confirmed = context.sync.fingerprints, context.ledger.fingerprints
     if current is None or confirmed is None:  # A document or a revert has no such settings.
         return None
     if not confirmed:  # For example, the source got its objects by a transfer.
-        return f"nobody has confirmed yet that the settings of {format_sources(context.source)} are right"
+        return f"some objects are missing from {format_sources(context.source)}"
     changed = [_SETTING_NAMES.get(name, name) for name in current if current[name] != confirmed.get(name)]
     if not changed:
         return None
@@ -64,7 +64,8 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
         changed = [name for name in changed if name != "filters"]
     names = list(dict.fromkeys(changed))
     verb = "have" if len(names) > 1 or names == ["filters"] else "has"
-    return f"the {' and the '.join(names)} of {format_sources(context.source)} {verb} changed"
+    settings = f"the {' and the '.join(names)} of {format_sources(context.source)}"
+    return f"{settings} {verb} changed, and some objects are missing"
 
 
 def can_hide_kind(context: PlanningContext, kind: str) -> bool:

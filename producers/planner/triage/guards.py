@@ -27,10 +27,8 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
         for hold in _hold_all_deletes(context):
             holds += [(delete.target, hold) for delete in deletes]
     if changed_settings := describe_changed_settings(context):
-        reason = (
-            f"{changed_settings}. Some objects are in Infrahub, but are missing from the source. "
-            "A filter or a missing permission could be hiding them. Check that they are really gone"
-        )
+        advice = "A filter or a missing permission could be hiding them. Check that they are really gone"
+        reason = f"{changed_settings}. {advice}"
         hold = Hold(cause="source_changed", reason=reason)
         # The start of a grace period is held too. Before its end, another approval could confirm the new settings.
         for change in content.changes:

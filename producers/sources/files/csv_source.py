@@ -187,7 +187,8 @@ class _CsvFile:
                     yield Line(reader.line_num, cells, sheet_row)
         except csv.Error as exc:
             # An unclosed quote is noticed much later, so name the line in which its row starts.
-            raise self._build_error(lines_read + 1, str(exc)) from exc
+            advice = "check that each quotation mark from this line on is closed, or set the source's delimiter"
+            raise build_file_error(f"{self._name} line {lines_read + 1}", str(exc), advice) from exc
 
     def _build_error(self, number: int, problem: str) -> SourceUnreadableError:
         advice = "correct the file, or set the source's delimiter"
