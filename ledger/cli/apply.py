@@ -524,8 +524,8 @@ def _print_rejected_renames(approval: Approval) -> None:
     holds, source = approval.request.holds, approval.request.source
     if any(hold.is_guess for hold in holds):
         stderr.print(
-            f"Rejecting a rename deletes nothing. If {source} still has the new name, the next sync will ask "
-            "whether to replace the old object with a new one."
+            f"Rejecting a rename deletes nothing. If the source still has the new name, the next sync of {source} "
+            "will ask whether to replace the old object with a new one."
         )
     if any(hold.doubts_renames for hold in holds):  # Rejecting them only says that the rows are not the same objects.
         stderr.print(

@@ -536,7 +536,7 @@ def _print_blame(item: Blame) -> None:
 def _print_kept_edit(statement: str, edit: KeptEdit) -> None:
     author = f" by {edit.edit_author}" if edit.edit_author else ""
     decision = edit.decision
-    print_line(f"{statement}{author}, according to the plan.", "yellow")
+    print_line(f"{statement}{author}, as reported by the plan.", "yellow")
     print_line(f"  Kept by {decision.principal} at {format_time(decision.at)}, in run {edit.run_id}: {decision.reason}")
 
 

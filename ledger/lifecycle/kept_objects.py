@@ -120,7 +120,7 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
     for loss in losses:
         groups[loss.is_part, loss.keep.rejection.principal.name, loss.keep.run_id].append(loss.item)
 
-    clauses = ["it would override an earlier rejection"]
+    clauses = ["deleting would override an earlier rejection"]
     for (is_part, keeper, run_id), items in sorted(groups.items(), key=lambda group: group[0]):
         names = [format_object(item.kind, item.identity, secrets=secrets) for item in items[:_MAX_NAMED_OBJECTS]]
         if len(items) > len(names):

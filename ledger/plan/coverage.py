@@ -159,7 +159,7 @@ class EditAuthor(StrictModel):
 
     def describe_statement(self) -> str:
         """Return the clause for an author that comes from a plan. The writer does not check it."""
-        return f"edited in Infrahub by {self}, according to the plan"
+        return f"edited in Infrahub by {self}, as reported by the plan"
 
 
 class SourceEdit(StrictModel):

@@ -98,11 +98,10 @@ def skip_with_dependents(
     if not reasons:
         return content
     sentences = {target: f"this change {reason}" for target, reason in reasons.items()}
-    return skip_changes(content, sentences | explain_dependents(content, reasons), disposition)
+    return skip_changes(content, sentences | _explain_dependents(content, reasons), disposition)
 
 
-def explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
-    """Return why each dependent of some changes is skipped. ``reasons`` are as in :func:`skip_with_dependents`."""
+def _explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
     names = {change.target: name_change(change) for change in content.changes if change.target in reasons}
     sentences = {}
     for dependent, prerequisite in find_dependents(content.changes, reasons).items():

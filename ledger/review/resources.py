@@ -556,10 +556,14 @@ def print_holds(
 
 def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:
     lines_by_heading: dict[str, list[str]] = {}
+    in_grace = {line.destination_id for line in saved.coverage or () if line.due_at}
     for claim in saved.claims or ():
         if claim.loss is None:
             continue
-        heading = "The source no longer supplies the following, so other sources may overwrite them:"
+        outcome = "This plan does not delete them, but the source will stop owning them"
+        if claim.node in in_grace:
+            outcome = "They are due to be deleted after a waiting period (`prune_after`)"
+        heading = f"The source no longer supplies the following. {outcome}:"
         line = format_object(claim.kind, claim.loss.identity)
         if claim.loss.is_rename and claim.claim and claim.claim.identity:
             heading = "The source now identifies these objects by a different key, which is not written to Infrahub:"

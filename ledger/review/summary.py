@@ -281,8 +281,8 @@ def print_notes(
 def print_withdrawals(printer: Printer, saved: SavedPlan) -> None:
     """Print how many changes of each earlier run the plan takes back."""
     for run_id, targets in (saved.manifest.withdraws or {}).items():
-        changes = format_count(len(targets), "earlier change")
-        printer.add_line(Text(f"This plan cancels or replaces {changes} from run {escape_name(run_id)}."))
+        changes = format_count(len(targets), "unapplied change")
+        printer.add_line(Text(f"This plan takes the place of {changes} from the earlier run {escape_name(run_id)}."))
 
 
 def describe_totals(saved: SavedPlan) -> str:

@@ -161,7 +161,7 @@ async def test_author_of_an_edit_outlasts_the_sync_that_undoes_it(lab: Lab) -> N
     await lab.sync("a", hosts(note="a", mtu=2, place="ams", tags=["red"]))
     assert {change.field: change.edit_author for change in await read_changes(lab)} == authors | {"mtu": None}
     report, row = await read_report_and_last_row(lab)
-    assert f"by {authors['note']}, according to the plan" in report
+    assert f"by {authors['note']}, as reported by the plan" in report
     assert (row["stated_edited_by"], row["old_checked"], 'id="unchecked"' in report) == ("bob", "yes", False)
 
 

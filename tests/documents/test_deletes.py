@@ -125,7 +125,7 @@ async def test_reconcile_that_omits_most_objects_waits_unless_allowed(lab: Docum
     await lab.run(reconcile("Host", *"abc", scope=scope))
     emptied = reconcile("Host", scope=scope)
     run = await lab.compile(emptied)
-    assert [hold.reason for hold in run.holds] == ["3 of 3 LabHost objects are missing from the source"]
+    assert [hold.reason for hold in run.holds] == ["all 3 LabHost objects are missing from the source"]
     await lab.run(emptied, allow_rowcount_drop=True)
     assert lab.list_names("Host") == []
 

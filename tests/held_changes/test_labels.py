@@ -31,7 +31,12 @@ UPDATES = PlannedChanges(other_updates=2)
             "keep ownership",
         ),
         ("source_changed", PlannedChanges(released=1), "release ownership of 1 object", "keep ownership"),
-        ("similar_key", PlannedChanges(other_creates=1), "create 1 object despite the resemblance", "create nothing"),
+        (
+            "similar_key",
+            PlannedChanges(other_creates=1),
+            "treat the similar objects as different ones: create 1 object",
+            "create nothing",
+        ),
         ("reassigned_ids", UPDATES, "trust the source's ids: update 2 objects", "match the rows by key"),
         ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),
         ("branch_agnostic", UPDATES, "update 2 objects without a Proposed Change", "keep the values"),

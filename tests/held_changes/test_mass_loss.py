@@ -87,7 +87,7 @@ async def test_one_write_that_unlinks_most_of_a_kind_is_held(lab: Lab) -> None:
 async def test_kind_that_leaves_the_mapping_is_lost(lab: Lab) -> None:
     await lab.sync("a", hosts(5))
     run = await lab.plan("a", {"Tag": {"red": {}}})
-    assert list_reasons(run) == ["5 of 5 LabHost objects are missing from the source"]
+    assert list_reasons(run) == ["all 5 LabHost objects are missing from the source"]
 
 
 @pytest.mark.parametrize(

@@ -325,7 +325,7 @@ def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     store.delete(old_id, branch=branch)
     store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
     review = " ".join(remote.expect(0, "plan", "--config-file", path).split())
-    assert "values to its replacement" in review
+    assert "a row may be out of date" in review
     assert "update the row" in review
 
 

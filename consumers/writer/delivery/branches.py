@@ -477,7 +477,7 @@ async def _end_proposal(
         log.add_event(PlanSuperseded(plan_checksum=run.plan_checksum, superseded_by=successor))
     else:
         closer = Principal(name=closed_by or _UNKNOWN_ACTOR, via="Infrahub")  # An account can choose its label.
-        reason = f"The Proposed Change {run.proposal.url} was closed without merging"
+        reason = f"Closed the Proposed Change without merging it: {run.proposal.url}"
         decision = PlanDecided(plan_checksum=run.plan_checksum, token_id=None, reason=reason, **closer.to_fields())
         plan = await session.ledger.plans.read(session.binding_id, run.run_id)
         request = await asyncio.to_thread(describe_as_request, plan, run.source, run.policy)

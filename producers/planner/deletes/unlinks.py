@@ -38,7 +38,7 @@ from producers.planner.deletes.plan import DeletePlan
 from producers.planner.deletes.prune import is_own, is_protected_as_adopted
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
-from producers.planner.match.renames import depends_on_doubted_id, has_doubted_id
+from producers.planner.match.renames import find_doubted_row, has_doubted_id
 from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import Dependency, DesiredObject, Draft, Matches, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.ownership.kept_keys import withdraw_renames
@@ -313,7 +313,7 @@ class _Delay(NamedTuple):
 
 
 _GONE = "is gone from the source"
-_IN_GRACE = _Delay(f"{_GONE}, and can be deleted from Infrahub after a waiting period (`prune_after`)", "left_alone")
+_IN_GRACE = _Delay(f"{_GONE}, and is due to be deleted after a waiting period (`prune_after`)", "left_alone")
 _SCHEDULED = _Delay(f"{_GONE}, but only a scheduled sync or a sync with --prune deletes it", "left_alone")
 _BLOCKED = _Delay(f"{_GONE}, but cannot be deleted until a problem is fixed (see `apply-ledger status`)", "problem")
 _IN_DOUBT = _Delay("seems to have been renamed in the source, and the rename is waiting for a decision", "held")
@@ -406,7 +406,7 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
     doubted = {}
     for node_id, row in matches.rows_by_node.items():
         node = matches.destination.nodes[node_id]
-        if node.ref not in source_refs and depends_on_doubted_id(matches, [row.ref]):
+        if node.ref not in source_refs and find_doubted_row(matches, [row.ref]) is not None:
             doubted[node_id] = node
     return doubted
 

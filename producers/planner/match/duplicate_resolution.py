@@ -190,13 +190,13 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"will stop using that name when its run {approval.run_id} is applied"
+                change = f"has asked to rename or delete that object, in run {approval.run_id}"
                 advice = (
                     f"sync source '{source}'" if approval.lifted else "approve that run or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "will stop using that name when its rename is applied"
+                change = "is waiting to rename that object"
                 advice = f"correct the problems of source '{source}'"
             else:
                 continue
@@ -204,9 +204,10 @@ class _Separator:
                 continue
             if self._has_other_values(row, node.id):
                 error = PlanningError(
-                    f"{row.label} cannot be created yet, because its name is still in use. Source '{source}' {change}.",
+                    f"{row.label} cannot be created yet, because another object in Infrahub has the same name. "
+                    f"Source '{source}' {change}.",
                     next_action=f"to free the name, {advice}. "
-                    f"To overwrite the existing {row.kind} with your row instead, sync with --force-conflicts",
+                    f"To overwrite the other object with your row instead, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

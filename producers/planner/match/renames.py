@@ -205,7 +205,7 @@ def _hold_reassigned_ids(
         elif _is_in_chain(matches, rename):
             sign = f"some {kind} objects would take each other's names"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = f"the source now uses the id of a removed {kind} for one with a different name"
+            sign = "it renames an object that had disappeared from the source. Its id is back, with a different name"
         elif rename.node.id in undecided:
             sign = f"an earlier sync already doubted the renames of these {kind} objects"
         else:
@@ -292,17 +292,17 @@ def _find_doubted_records(matches: Matches) -> set[SourceRecord]:
     return {record for record in matches.holds.writes if has_doubted_id(matches, record)}
 
 
-def depends_on_doubted_id(matches: Matches, refs: Iterable[ObjectRef]) -> bool:
-    """Return whether a reassigned row id may have mismatched one of some rows, or one of their ancestors."""
+def find_doubted_row(matches: Matches, refs: Iterable[ObjectRef]) -> Row | None:
+    """Return a row that a reassigned id may have mismatched, among some rows and their ancestors."""
     pending = list(refs)
     while pending:
         row = matches.get_row(matches.get_id(pending.pop()))
         if row is None:
             continue
         if has_doubted_id(matches, row.record):
-            return True
+            return row
         pending += row.parents
-    return False
+    return None
 
 
 def claim_doubted_keys(

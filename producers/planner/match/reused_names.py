@@ -307,9 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"it would copy an old {kind}'s values to its replacement. This happens when a {kind} is replaced under "
-            "the same name, but a row in this source is not updated. "
-            "Approve if the values are right for the replacement. Otherwise, update the row"
+            f"a row may be out of date. Its name now belongs to a new {kind}, but the row still has values of the "
+            f"old {kind}. Approve if those values are right for the new {kind}. Otherwise, update the row"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

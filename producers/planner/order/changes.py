@@ -25,6 +25,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 
+from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.deletes.plan import DeletePlan
@@ -36,7 +37,7 @@ from producers.planner.deletes.prune import (
     prepare_prune,
 )
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
-from producers.planner.match.renames import depends_on_doubted_id
+from producers.planner.match.renames import find_doubted_row
 from producers.planner.match.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
 from producers.planner.model import Dependency, Draft, Matches, PlanningContext, Row, StageHolds
 from producers.planner.order.dependencies import list_referrer_dependencies
@@ -283,7 +284,7 @@ def _diagnose_cycle(
     """Yield an error with advice for each write in a dependency cycle."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
-    doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
+    doubted = _find_doubted_row_in_cycle(cycle, matches)
     replaced = _find_replaced_in_cycle(cycle, preconditions)
     for draft in cycle:
         if has_only_creates:
@@ -292,11 +293,12 @@ def _diagnose_cycle(
                 next_action="make a reference optional in the schema, or remove one of them",
             )
             yield _CircularDependency(draft, error, "cycle of creates")
-        elif doubts_row_ids:
+        elif doubted is not None:
             error = InvalidRowError(
-                f"{draft.row.label} cannot be synced, because it depends on renames that look like a mistake.",
-                next_action="review the renames (see `apply-ledger status`), and reject them if they are wrong. "
-                "If the objects should really swap names or values, do the swap by hand in Infrahub",
+                f"{draft.row.label} cannot be synced, because of a suspicious rename. "
+                f"{_describe_rename(doubted, matches)}.",
+                next_action="if that is a mistake, reject the rename (see `apply-ledger status`). "
+                "Otherwise, approve the rename, and sync again",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)
@@ -317,15 +319,23 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "swap")
 
 
-def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
-    """Return whether a reassigned row id may have mismatched a draft's row, a peer that it writes, or an ancestor.
+def _find_doubted_row_in_cycle(cycle: Sequence[Draft], matches: Matches) -> Row | None:
+    """Return a row that a reassigned id may have mismatched: a draft's row, a peer that it writes, or an ancestor.
 
     If two devices are matched the wrong way round, their interfaces seem to swap their unique values too.
     """
-    refs = [draft.row.ref]
-    for name in draft.list_changed_links():
-        refs += draft.desired.peers[name]
-    return depends_on_doubted_id(matches, refs)
+    refs = []
+    for draft in cycle:
+        refs.append(draft.row.ref)
+        for name in draft.list_changed_links():
+            refs += draft.desired.peers[name]
+    return find_doubted_row(matches, refs)
+
+
+def _describe_rename(row: Row, matches: Matches) -> str:
+    node = matches.get_node(row)
+    old_name = "an object" if node is None else node.short_label
+    return f"The source renames {old_name} to {format_object(row.kind, row.source_ref.identity)}"
 
 
 def _find_replaced_in_cycle(cycle: Sequence[Draft], preconditions: Preconditions) -> NodeRecord | None:

@@ -31,7 +31,7 @@ from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import explain_dependents, find_dependents, find_held, skip_changes, skip_with_dependents
+from ledger.plan.split import find_dependents, find_held, name_change, skip_changes, skip_with_dependents
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.report.coverage import record_remaining_differences
@@ -393,5 +393,8 @@ def _skip_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occur
         else:
             changes.append(change)
     reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
-    reasons |= explain_dependents(content, dict.fromkeys(occurrences, "has a problem"))
+    names = {change.target: name_change(change) for change in content.changes if change.target in occurrences}
+    for dependent, prerequisite in find_dependents(content.changes, occurrences).items():
+        name = names.get(prerequisite, prerequisite)
+        reasons[dependent] = f"this change is blocked until the problem with {name} is fixed"
     return skip_changes(replace(content, changes=changes), reasons, "problem")

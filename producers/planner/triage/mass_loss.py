@@ -273,8 +273,16 @@ def _hold_lost_objects(
             lost = set(planned)  # In a small kind, a few routine drops would soon add up to half.
         total = len(_find_mapped_nodes(context, computed.matches, kind) | lost)
         if 2 * len(lost) > total:
-            reason = f"{len(lost):,} of {total:,} {kind} objects are missing from the source"
-            yield Hold(cause="mass_delete", reason=reason, kind=kind)
+            yield Hold(cause="mass_delete", reason=_describe_lost_objects(kind, len(lost), total), kind=kind)
+
+
+def _describe_lost_objects(kind: str, lost: int, total: int) -> str:
+    if total == 1:
+        return f"the only {kind} is missing from the source"
+    share = f"{lost:,} of {total:,}"
+    if lost == total:
+        share = "both" if total == 2 else f"all {total:,}"
+    return f"{share} {kind} objects are missing from the source"
 
 
 def _find_pruned_kinds(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> set[str]:

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Mapping, Sequence, Set
 
+from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine, Difference
@@ -149,9 +150,10 @@ def _build_repair(
     for name in missing:
         differences[name] = Difference(observed=line.differences[name].observed, desired=operation.field_values[name])
     fields = " and ".join(f"`{name}`" for name in missing)
+    links = format_count(sum(map(len, missing.values())), "link")
     narrowed = {
         "tier": operation.tier,
-        "reason": f"an earlier run changed {fields}, but could not finish. This change restores {fields}",
+        "reason": f"this change puts back {links} that a failed run had removed from {fields}",
         "differences": differences,
         "peer_ids": {name: ids for name, ids in line.peer_ids.items() if name in missing},
         "protected": {name: owners for name, owners in line.protected.items() if name in missing},

@@ -65,7 +65,7 @@ class StandingRequest:
 
     def skip_waiting(self, content: PlanContent) -> PlanContent:
         """Return a plan that skips the requested and the postponed changes."""
-        reasons = dict.fromkeys(self.requested, f"this change already waits in run {self.run_id}")
+        reasons = dict.fromkeys(self.requested, f"this change already waits for a decision in run {self.run_id}")
         reasons |= dict.fromkeys(self.postponed, f"this change waits until run {self.run_id} is approved or rejected")
         return skip_changes(content, reasons, "held")
 
