@@ -507,7 +507,8 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
         )
     if approval.remainder:
         stderr.print(
-            f"The other changes are waiting as run {approval.remainder}, unless they depend on a rejected change."
+            f"The remaining changes now wait in run {approval.remainder}. "
+            "That run leaves out any change that depends on a rejected one."
         )
         print_next(f"apply-ledger show {approval.remainder}")
         print_next(f"apply-ledger approve {approval.remainder} --reason TEXT")

@@ -213,8 +213,8 @@ class FileLinker:
                 entry.id_columns = target.id_columns
                 entry.id_comment = "Links refer to this column. Keep its values unique."
                 entry.warnings.append(
-                    f"Links find the rows of {entry.row_set} by {target.column.name}. "
-                    "Keep that column filled and unique, because differing rows with the same value are not synced."
+                    f"Every row of '{entry.row_set}' needs a unique value in the column '{target.column.name}', "
+                    "because other rows refer to that value. If two different rows share a value, they are not synced."
                 )
 
 

@@ -37,7 +37,12 @@ UPDATES = PlannedChanges(other_updates=2)
             "treat the similar objects as different ones: create 1 object",
             "create nothing",
         ),
-        ("reassigned_ids", UPDATES, "trust the source's ids: update 2 objects", "match the rows by key"),
+        (
+            "reassigned_ids",
+            UPDATES,
+            "confirm the renames: update 2 objects",
+            "refuse the renames, and match objects by key instead of id",
+        ),
         ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),
         ("branch_agnostic", UPDATES, "update 2 objects without a Proposed Change", "keep the values"),
     ],
