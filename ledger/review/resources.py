@@ -560,16 +560,19 @@ def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext
     for claim in saved.claims or ():
         if claim.loss is None:
             continue
-        outcome = "This plan does not delete them, but the source will stop owning them"
-        if claim.node in in_grace:
-            outcome = "They are due to be deleted after a waiting period (`prune_after`)"
-        heading = f"The source no longer supplies the following. {outcome}:"
         line = format_object(claim.kind, claim.loss.identity)
         if claim.loss.is_rename and claim.claim and claim.claim.identity:
             heading = "The source now identifies these objects by a different key, which is not written to Infrahub:"
             line += f" becomes {format_object(claim.kind, claim.claim.identity)}"
         elif claim.loss.fields:
+            heading = "The source no longer supplies these fields. This plan leaves their values in Infrahub:"
             line += f": {', '.join(map(escape_name, claim.loss.fields))}"
+        elif claim.node in in_grace:
+            heading = "The source no longer lists these objects. They are due to be deleted after a waiting period:"
+        else:
+            heading = (
+                "The source no longer lists these objects. They stay in Infrahub, but the source stops owning them:"
+            )
         lines_by_heading.setdefault(heading, []).append(f"{line}  rejected" if claim.node in ledger.rejected else line)
     for heading, lines in sorted(lines_by_heading.items()):
         printer.add_line(Text(heading, style="bold"), 2)

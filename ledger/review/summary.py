@@ -282,7 +282,7 @@ def print_withdrawals(printer: Printer, saved: SavedPlan) -> None:
     """Print how many changes of each earlier run the plan takes back."""
     for run_id, targets in (saved.manifest.withdraws or {}).items():
         changes = format_count(len(targets), "unapplied change")
-        printer.add_line(Text(f"This plan takes the place of {changes} from the earlier run {escape_name(run_id)}."))
+        printer.add_line(Text(f"This plan cancels or replaces {changes} of run {escape_name(run_id)}."))
 
 
 def describe_totals(saved: SavedPlan) -> str:

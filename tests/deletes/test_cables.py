@@ -426,7 +426,7 @@ def test_link_that_the_document_states_from_the_port_keeps_the_cable(site: Site)
 def test_emptied_list_of_exempt_cables_waits_for_a_decision(site: Site) -> None:
     site.cli.declare(EXEMPT)
     site.sync("document", CABLES)
-    assert "all 3 DcimCable objects" in " ".join(site.sync("document", {}, code=7).split())
+    assert "any of its 3 DcimCable objects" in " ".join(site.sync("document", {}, code=7).split())
     site.cli.expect(0, "reject", site.find_run("waiting"), "--reason", "The list is empty by accident.")
     site.sync("document", {})
     assert site.read_cables() == CABLES

@@ -125,7 +125,9 @@ async def test_reconcile_that_omits_most_objects_waits_unless_allowed(lab: Docum
     await lab.run(reconcile("Host", *"abc", scope=scope))
     emptied = reconcile("Host", scope=scope)
     run = await lab.compile(emptied)
-    assert [hold.reason for hold in run.holds] == ["all 3 LabHost objects are missing from the source"]
+    (hold,) = run.holds
+    assert hold.cause == "mass_delete"
+    assert "any of its 3 LabHost objects" in hold.reason
     await lab.run(emptied, allow_rowcount_drop=True)
     assert lab.list_names("Host") == []
 

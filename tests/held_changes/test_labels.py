@@ -31,12 +31,7 @@ UPDATES = PlannedChanges(other_updates=2)
             "keep ownership",
         ),
         ("source_changed", PlannedChanges(released=1), "release ownership of 1 object", "keep ownership"),
-        (
-            "similar_key",
-            PlannedChanges(other_creates=1),
-            "treat the similar objects as different ones: create 1 object",
-            "create nothing",
-        ),
+        ("similar_key", PlannedChanges(other_creates=1), "allow the similar names: create 1 object", "create nothing"),
         (
             "reassigned_ids",
             UPDATES,

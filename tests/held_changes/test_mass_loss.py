@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import io
 from typing import Any
 
 import pytest
+from rich.console import Console
 
+from ledger.plan import read_saved_plan
+from ledger.review.render import render_review
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab
 
@@ -84,10 +88,26 @@ async def test_one_write_that_unlinks_most_of_a_kind_is_held(lab: Lab) -> None:
     assert (run.counts["update"], [hold.cause for hold in run.holds]) == (1, ["mass_delete"])
 
 
+async def test_review_says_what_becomes_of_a_loss_that_writes_nothing(lab: Lab) -> None:
+    def render(run: Plan) -> str:
+        output = io.StringIO()
+        render_review(read_saved_plan(run.run_dir), Console(file=output, width=200))
+        return output.getvalue()
+
+    await lab.sync("a", hosts(6))
+    assert "the source stops owning them" in render(await lab.plan("a", hosts(1)))
+    delayed = {"prune_after": "7d"}
+    assert "due to be deleted" in render(await lab.plan("a", hosts(1), config=delayed, prune=True))
+
+    await lab.sync("b", hosts(6))  # The second source keeps the notes from being cleared.
+    assert "leaves their values in Infrahub" in render(await lab.plan("a", hosts(6, changed=5, note=None)))
+
+
 async def test_kind_that_leaves_the_mapping_is_lost(lab: Lab) -> None:
     await lab.sync("a", hosts(5))
     run = await lab.plan("a", {"Tag": {"red": {}}})
-    assert list_reasons(run) == ["all 5 LabHost objects are missing from the source"]
+    (reason,) = list_reasons(run)
+    assert "any of its 5 LabHost objects" in reason
 
 
 @pytest.mark.parametrize(

@@ -297,8 +297,8 @@ def _diagnose_cycle(
             error = InvalidRowError(
                 f"{draft.row.label} cannot be synced, because of a suspicious rename. "
                 f"{_describe_rename(doubted, matches)}.",
-                next_action="if that is a mistake, reject the rename (see `apply-ledger status`). "
-                "Otherwise, approve the rename, and sync again",
+                next_action="if that is a mistake, reject the renames (see `apply-ledger status`). "
+                "If it is right, approve the renames, and the next sync will say how to finish",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)

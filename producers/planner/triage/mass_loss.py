@@ -278,11 +278,10 @@ def _hold_lost_objects(
 
 def _describe_lost_objects(kind: str, lost: int, total: int) -> str:
     if total == 1:
-        return f"the only {kind} is missing from the source"
-    share = f"{lost:,} of {total:,}"
+        return f"the source no longer lists its only {kind}"
     if lost == total:
-        share = "both" if total == 2 else f"all {total:,}"
-    return f"{share} {kind} objects are missing from the source"
+        return f"the source no longer lists any of its {total:,} {kind} objects"
+    return f"{lost:,} of {total:,} {kind} objects are missing from the source"
 
 
 def _find_pruned_kinds(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> set[str]:
