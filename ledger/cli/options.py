@@ -199,7 +199,10 @@ def _list_given_options(context: typer.Context) -> list[str]:
 def require_terminal(subject: str, next_action: str) -> None:
     """Raise ``UsageError`` if nobody can be asked to confirm ``subject``."""
     if not sys.stdin.isatty():
-        raise UsageError(f"There is no terminal in which to confirm {subject}.", next_action=next_action)
+        raise UsageError(
+            f"The command has no terminal, so it cannot ask you to confirm {subject}.",
+            next_action=next_action,
+        )
 
 
 def ask(question: str) -> bool:

@@ -422,7 +422,8 @@ def print_unclaimed(saved: Plan) -> None:
         print_line(describe_adopted_objects(adopted))
     if saved.omissions.orphans > adopted:  # Otherwise the previous line has counted them.
         orphans = format_count(saved.omissions.orphans, "object")
-        print_line(f"Left alone: {orphans} that left this source earlier. See `apply-ledger plan --detail`.", "dim")
+        statement = f"Infrahub still has {orphans} that an earlier sync found missing from this source"
+        print_line(f"{statement}. See `apply-ledger plan --detail`.", "dim")
 
 
 def show(

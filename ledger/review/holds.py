@@ -30,9 +30,11 @@ class HeldChanges(NamedTuple):
 
 def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[HeldChanges]:
     """Group ``changes`` by hold label, keeping their order. A change with several holds is in several groups."""
+    # "It deletes 3 objects" refers to the plan, so it goes before the sentences about a person who kept an object.
+    in_reading_order = sorted(holds, key=lambda hold: bool(hold.kept_by))
     groups = {}
     for label in dict.fromkeys(hold.label for hold in holds):
-        reason = join_reasons(hold.reason for hold in holds if hold.label == label)
+        reason = join_reasons(hold.reason for hold in in_reading_order if hold.label == label)
         groups[label] = HeldChanges(label, reason, [])
     for change in changes:
         for cause, keeps_object in list_causes(change):

@@ -556,7 +556,7 @@ def print_holds(
 
 def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:
     lines_by_heading: dict[str, list[str]] = {}
-    in_grace = {line.destination_id for line in saved.coverage or () if line.due_at}
+    in_grace: set[str | None] = {line.destination_id for line in saved.coverage or () if line.due_at}
     for claim in saved.claims or ():
         if claim.loss is None:
             continue

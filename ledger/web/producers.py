@@ -327,7 +327,7 @@ async def _read_progress(
     if is_pending:
         await waiter.report_queue()
         if worker := await ledger.workers.find(row.binding):
-            call.info(f"The worker on {worker.host} handles this run.")
+            call.info(f"The apply-ledger service on host '{worker.host}' handles this run.")
         elif not await ledger.workers.is_served(row):
             call.warning(describe_missing_worker(row.binding))
     run = await ledger.runs.get(row.id, run_id)

@@ -59,7 +59,7 @@ def test_worker_serves_a_covered_branch_until_it_is_merged(
     labels = {"url": sandbox.url, "branch": "work"}
     with run_worker(cli) as worker:
         output = cli.expect(0, "sync", "--config-file", "config.yml", "--yes", "--branch", "work")
-        assert "The worker on" in output
+        assert "apply-ledger service on" in output
         worker.wait_until(lambda: worker.read_metric("head_position", **labels))
 
         sandbox.store.merge_branch("work")

@@ -31,11 +31,11 @@ UPDATES = PlannedChanges(other_updates=2)
             "keep ownership",
         ),
         ("source_changed", PlannedChanges(released=1), "release ownership of 1 object", "keep ownership"),
-        ("similar_key", PlannedChanges(other_creates=1), "allow the similar names: create 1 object", "create nothing"),
+        ("similar_key", PlannedChanges(other_creates=1), "go ahead anyway: create 1 object", "create nothing"),
         (
             "reassigned_ids",
             UPDATES,
-            "confirm the renames: update 2 objects",
+            "confirm the renames and apply the whole plan: update 2 objects",
             "refuse the renames, and match objects by key instead of id",
         ),
         ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),

@@ -107,7 +107,7 @@ async def test_waiting_process_writes_only_when_no_other_does(harness: Harness, 
     await waiting
 
     assert [" ".join(notice.split()[:3]) for notice in notices] == [
-        "The worker on",
+        "The apply-ledger service",
         "A process on",
         "Waiting for another",
     ]

@@ -104,7 +104,7 @@ class RunWaiter:
         # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
         worker = await self.ledger.workers.find(writer.binding)
         if worker is not None:
-            self._notify(f"The worker on {worker.host} handles this run.")
+            self._notify(f"The apply-ledger service on host '{worker.host}' handles this run.")
             return False
         try:
             outcome = await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)

@@ -201,7 +201,7 @@ def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: 
     advice = "fill in the missing value in the source, or leave out such rows with a filter in the mapping"
     given = {*record.values, *record.references, *record.null_references}
     if not given.issuperset(missing):  # A misspelt heading is the usual cause.
-        advice = f"check that the source has this column, spelt as in the mapping. If it does, {advice}"
+        advice = f"check that the column's heading is spelt as in the mapping. If the heading is right, {advice}"
     return UnkeyedCreateRefusedError(
         f"{record.label} has an incomplete key: {parts}.",
         checked=f"the key of {record.label}",
