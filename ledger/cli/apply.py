@@ -440,7 +440,7 @@ def _confirm_lift(rejection: Decision, *, yes: bool) -> bool:
     print_warning(f"This run was rejected by {rejection.principal}: {quote_reason(rejection.reason)}")
     if yes:
         return True
-    require_terminal("this approval", "add --yes to lift the rejection")
+    require_terminal("that you want to lift the rejection", "add --yes to confirm")
     return ask("Lift the rejection?")
 
 

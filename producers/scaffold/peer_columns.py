@@ -213,8 +213,8 @@ class FileLinker:
                 entry.id_columns = target.id_columns
                 entry.id_comment = "Links refer to this column. Keep its values unique."
                 entry.warnings.append(
-                    f"Every row of '{entry.row_set}' needs a unique value in the column '{target.column.name}', "
-                    "because other rows refer to that value. If two different rows share a value, they are not synced."
+                    f"When you edit '{entry.row_set}', keep the column '{target.column.name}' filled and unique, "
+                    "because other rows refer to it. Two different rows with the same value would not be synced."
                 )
 
 

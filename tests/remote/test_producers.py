@@ -325,8 +325,8 @@ def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     store.delete(old_id, branch=branch)
     store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
     review = " ".join(remote.expect(0, "plan", "--config-file", path).split())
-    assert "a row may be out of date" in review
-    assert "update the row" in review
+    assert "has taken over the name" in review
+    assert "correct them in the source" in review
 
 
 def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:

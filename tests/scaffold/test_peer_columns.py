@@ -30,7 +30,7 @@ def init(trial: Trial, argument: str = ".", **files: str) -> str:
 def test_link_resolves_by_a_unique_column_and_an_update_keeps_it(trial: Trial) -> None:
     output = init(trial, vlans=VLANS, devices='Name,VLAN,Trunk\nsw1,2,"1, 2"\nsw2,TBD,\n')
 
-    assert "needs a unique value" in output
+    assert "filled and unique" in output
     assert trial.list_creates("AcmeDevice")["sw1"] == {"vlan": "Users", "trunk": "Users Voice"}
     assert "track_renames" not in trial.read()
     assert "Nothing is new." in init(trial, "--update")

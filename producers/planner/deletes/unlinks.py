@@ -84,7 +84,7 @@ def find_unlinks(
             peer = context.destination.nodes[unlink.peer.id]
             reason = (
                 f"this {unlink.node.kind} stays connected to {peer.short_label} for now. "
-                f"That {peer.kind} {delay.reason}"
+                f"{peer.short_label} {delay.reason}"
             )
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.

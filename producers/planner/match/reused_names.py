@@ -307,8 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a row may be out of date. Its name now belongs to a different {kind}, but the row still has some values "
-            f"of the old one. Approve if the row is right for the new {kind}. Otherwise, update the row"
+            f"a new {kind} has taken over the name of an old one. The source still lists some of the old values under "
+            f"that name. Approve to write those values to the new {kind}, or correct them in the source"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
