@@ -1116,8 +1116,8 @@ MUTANTS = (
     Mutant(
         "sheet: the replacement after a rejected rename is not held",
         "producers/planner/match/suspected_renames.py",
-        "writes[suspect.row.record] = hold",
-        "pass",
+        "writes=dict.fromkeys(new_records, hold)",
+        "writes={}",
         "tests/renames/test_suspected_renames.py::test_rejecting_both_requests_keeps_everything_and_ends_the_questions",
     ),
     Mutant(

@@ -506,7 +506,7 @@ def _describe_edits(line: CoverageLine) -> str:
     fields_by_note: dict[str, list[str]] = {}
     for name in line.undone_edits:
         author = line.edit_authors.get(name)
-        note = f" (edited in Infrahub by {author})" if author else ""
+        note = f" (edited in Infrahub by {author}; unverified name)" if author else ""
         fields_by_note.setdefault(note, []).append(name)
     return shorten_text("; ".join(", ".join(names) + note for note, names in fields_by_note.items()))
 
