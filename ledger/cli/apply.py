@@ -502,8 +502,7 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
             "Later syncs will skip these changes. "
-            f"If they should go ahead after all, run `apply-ledger approve {approval.run_id} --yes --reason TEXT`, "
-            "and sync again."
+            f"To let a sync propose them again, run `apply-ledger approve {approval.run_id} --reason TEXT --yes`."
         )
     if approval.remainder:
         stderr.print(

@@ -422,8 +422,8 @@ def print_unclaimed(saved: Plan) -> None:
         print_line(describe_adopted_objects(adopted))
     if saved.omissions.orphans > adopted:  # Otherwise the previous line has counted them.
         orphans = format_count(saved.omissions.orphans, "object")
-        statement = f"Infrahub still has {orphans} that an earlier sync found missing from this source"
-        print_line(f"{statement}. See `apply-ledger plan --detail`.", "dim")
+        statement = f"Infrahub still has {orphans} that the source no longer lists"
+        print_line(f"{statement}. For the names, run `apply-ledger plan --detail`.", "dim")
 
 
 def show(

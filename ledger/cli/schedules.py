@@ -322,7 +322,7 @@ def describe_rejected_run(run_id: str) -> str:
     return (
         f"The source still asks for changes that were rejected (see `apply-ledger show {run_id}`). "
         "If the changes are wrong, correct the source. "
-        f"If they should go ahead after all, run `apply-ledger approve {run_id} --reason TEXT --yes`, and sync again."
+        f"To let the next sync propose them again, run `apply-ledger approve {run_id} --reason TEXT --yes`."
     )
 
 

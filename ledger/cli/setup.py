@@ -35,6 +35,7 @@ from ledger.cli.output import (
     print_next,
     print_problem,
     print_warning,
+    stderr,
     write_rows,
 )
 from ledger.cli.plan import SourceOptions, SourceSelection, parse_source_settings
@@ -296,6 +297,7 @@ def _print_load_and_sync(
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
     if result.extension_file is not None and result.is_sandbox:
         print_next(shlex.join(build_sandbox_command(str(result.extension_file), result.binding.url)))
+        stderr.print("  This command loads the schema extension into the sandbox.")
     elif result.extension_file is not None:
         print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))
 
@@ -350,7 +352,7 @@ def _print_in_columns(pairs: Sequence[Pair]) -> None:
     cells = sorted(map(_format_pair, pairs), key=str.lower)
     if not cells:
         return
-    width = max(map(len, cells)) + 2
+    width = max(map(len, cells)) + 4
     columns = max(_PAIRS_WIDTH // width, 1)
     height = math.ceil(len(cells) / columns)
     for start in range(height):
@@ -358,7 +360,7 @@ def _print_in_columns(pairs: Sequence[Pair]) -> None:
 
 
 def _format_pair(pair: Pair) -> str:
-    return f"{pair.table.name}={pair.kind.kind}"
+    return f"{pair.table.name} → {pair.kind.kind}"
 
 
 def _print_totals(scaffold: Scaffold) -> None:

@@ -60,7 +60,5 @@ def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, witho
             reasons.append(reason)
         elif count:
             reasons.append(f"{count:,} {reason}")
-    total = f"{left_alone:,} left alone"
-    if reasons:
-        total += f" ({', '.join(reasons)})"
-    return [*totals, total]
+    explanation = ", ".join(reasons) or "deliberately not synced"
+    return [*totals, f"{left_alone:,} left alone ({explanation})"]

@@ -506,7 +506,9 @@ def _describe_edits(line: CoverageLine) -> str:
     fields_by_note: dict[str, list[str]] = {}
     for name in line.undone_edits:
         author = line.edit_authors.get(name)
-        note = f" (edited in Infrahub by {author}; unverified name)" if author else ""
+        note = ""
+        if author is not None:
+            note = f", edited in Infrahub at {author.format_time()} by {escape_name(author.account)} (unverified name)"
         fields_by_note.setdefault(note, []).append(name)
     return shorten_text("; ".join(", ".join(names) + note for note, names in fields_by_note.items()))
 
@@ -541,17 +543,24 @@ def print_holds(
             printer.add_line(text, 2)
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
-            text = _format_with_cascade(change)
-            if previous_key := get_previous_key(change):
-                old_name = format_object(change.kind, change.identity | previous_key)
-                text.append(f"  previously {old_name}", style="italic")
-            if change.target in ledger.rejected:
-                text.append("  rejected", style="bold")
-            printer.add_line(text, 4)
+            printer.add_line(_format_held_change(change, ledger), 4)
         if len(changes) > len(visible):
             printer.add_line(Text(f"… {len(changes) - len(visible):,} more; --detail lists all"), 4)
     _print_held_losses(printer, saved, ledger, detail=detail)
     printer.add_blank()
+
+
+def _format_held_change(change: Resource, ledger: ReviewContext) -> Text:
+    text = _format_with_cascade(change)
+    if previous_key := get_previous_key(change):
+        old_name = format_object(change.kind, change.identity | previous_key)
+        text.append(f"  renamed from {old_name}", style="italic")
+    if change.line is not None and change.line.undone_edits:
+        edited = ", ".join(map(escape_name, change.line.undone_edits))
+        text.append(f"  (overwrites the manual edit of {edited})", style="italic")
+    if change.target in ledger.rejected:
+        text.append("  rejected", style="bold")
+    return text
 
 
 def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:

@@ -326,7 +326,7 @@ def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
     review = " ".join(remote.expect(0, "plan", "--config-file", path).split())
     assert "has taken over the name" in review
-    assert "correct them in the source" in review
+    assert "correct the row" in review
 
 
 def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:

@@ -33,11 +33,11 @@ def init(trial: Trial, *options: str) -> None:
 
 
 def read_advice(trial: Trial, command: str = "plan") -> str:
-    """Return the columns for which a command names ``init --update``."""
+    """Return the columns for which a command names ``init --update``, each with its example row in brackets."""
     output = " ".join(trial.run(command, "--config-file", "config.yml").split())
     columns = output.partition("now have values are not mapped: ")[2].partition(". Add them")[0]
     assert ("init --update" in output) == bool(columns)
-    return columns
+    return re.sub(r"\([a-z ]+'", "('", columns)
 
 
 def read_fields(trial: Trial, kind_name: str) -> set[str]:
@@ -112,7 +112,7 @@ def test_empty_custom_fields_are_mapped_unless_they_may_hold_a_secret(trial: Tri
     device["custom_fields"] |= {"tier": choice("gold"), "zone": "gold", "load": 0.5, "extra": {"a": 1}}
     assert trial.list_creates("AcmeDevice") == {"sw1": {"tier": "gold", "zone": "gold", "cf_load": "0.5"}}
     assert read_fields(trial, "AcmeDevice") == {"name", "tier", "zone", "cf_load"}
-    assert read_advice(trial) == "custom_fields.extra of dcim.devices (such as 'sw1', id 1)"
+    assert read_advice(trial) == "custom_fields.extra of dcim.devices ('sw1', id 1)"
 
     trial.run("init", "--update")
     trial.load_extension()
@@ -182,7 +182,7 @@ def test_empty_column_is_not_mapped_to_a_field_that_has_values(trial: Trial) -> 
     assert read_fields(trial, "AcmeDevice") == {"name", "serial", "mtu"}
     assert read_values(sandbox, "AcmeDevice", "asset_tag") == {"sw1": "A-7"}
     device["asset_tag"] = "A-7"
-    assert read_advice(trial) == "asset_tag of dcim.devices (such as 'sw1', id 1)"
+    assert read_advice(trial) == "asset_tag of dcim.devices ('sw1', id 1)"
 
 
 @pytest.mark.parametrize(("is_earlier", "added"), [(True, {"serial"}), (False, {"serial", "asset_tag"})])
@@ -212,7 +212,7 @@ def test_specialist_column_is_named_until_the_update(trial: Trial, source: str) 
     assert not read_advice(trial)
 
     device |= {"front_image": "a.png", "last_updated": "2026-01-01"}
-    assert read_advice(trial) == read_advice(trial, "doctor") == "front_image of dcim.devices (such as 'sw1', id 1)"
+    assert read_advice(trial) == read_advice(trial, "doctor") == "front_image of dcim.devices ('sw1', id 1)"
     init(trial, "--update")
     assert not read_advice(trial)
     assert trial.list_creates("AcmeDevice")["sw1"]["front_image"] == "a.png"
@@ -230,10 +230,10 @@ def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> No
     assert not read_advice(trial)
 
     server.update("dcim.sites", {"id": first, "cooling_method": "air"})
-    assert read_advice(trial) == "cooling_method of dcim.sites (such as 'ams', id 1)"
+    assert read_advice(trial) == "cooling_method of dcim.sites ('ams', id 1)"
     for name in ("fra2", "fra3"):
         server.update("dcim.sites", {"id": second, "name": name})
-        assert read_advice(trial) == "cooling_method of dcim.sites (such as 'ams', id 1)"
+        assert read_advice(trial) == "cooling_method of dcim.sites ('ams', id 1)"
 
     server.update("dcim.sites", {"id": first, "cooling_method": ""})
     assert read_advice(trial)  # Another row may have a value, for all that an incremental read knows.
@@ -313,7 +313,7 @@ def test_column_is_watched_for_each_kind_of_an_endpoint(trial: Trial) -> None:
     assert not read_advice(trial)
 
     lag["tx_power"] = 9
-    assert read_advice(trial) == "tx_power of dcim.interfaces (such as 'sw1 / po1', id 2)"
+    assert read_advice(trial) == "tx_power of dcim.interfaces ('sw1 / po1', id 2)"
 
 
 def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_decided(trial: Trial) -> None:
@@ -326,7 +326,7 @@ def test_columns_of_a_file_are_named_if_they_have_a_field_and_the_user_has_not_d
     (trial.folder / "config.yml").write_text(yaml.safe_dump(config))
     sheet.write_text("name,serial,note,Cost centre,password,token,mgmt.host,spare\nsw1,a,b,c,d,e,f,\n")
 
-    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre of devices (such as 'sw1')"
+    assert read_advice(trial) == read_advice(trial, "doctor") == "Cost centre of devices ('sw1')"
     init(trial, "--update")
     assert not read_advice(trial, "doctor")
 
@@ -337,7 +337,7 @@ def test_without_an_extension_only_a_column_that_has_a_field_is_named(trial: Tri
     init(trial, *CSV, "--no-extension")
     (trial.folder / "devices.csv").write_text("name,owner,Notes,Serial,rank\nsw1,Kim,old,A1,1\n")
 
-    assert read_advice(trial) == "Serial of devices (such as 'sw1')"
+    assert read_advice(trial) == "Serial of devices ('sw1')"
     assert trial.list_creates("AcmeDevice") == {"sw1": {"comments": "old"}}  # Notes was mapped while it was empty.
 
 
@@ -351,4 +351,4 @@ def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Tria
     (trial.folder / "config.init.lock").write_text(yaml.safe_dump(lock))
     device["custom_fields"] = {"rank": 1, "owner": "Kim", "spare": None}
 
-    assert read_advice(trial) == "custom_fields.owner of dcim.devices (such as 'sw1', id 1)"
+    assert read_advice(trial) == "custom_fields.owner of dcim.devices ('sw1', id 1)"

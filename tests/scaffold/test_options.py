@@ -266,7 +266,7 @@ def test_sandbox_takes_an_extension_by_the_printed_command_and_keeps_its_data(tr
     sandbox = serve_devices(trial, "sw0")
     sandbox.app.more_info = {"sandbox": True}
     output = init(trial, "devices.csv", "name,owner\nsw1,Kim\n", "--create", "--add", "owner")
-    load = output.splitlines()[-2].removeprefix("next: ")
+    load = next(line for line in output.splitlines() if line.startswith("next: ")).removeprefix("next: ")
     assert load in " ".join(trial.run("doctor", "--config-file", "config.yml").split())
 
     subprocess.run(shlex.split(load), cwd=trial.folder, env=trial.environment, check=True, capture_output=True)

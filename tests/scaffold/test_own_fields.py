@@ -169,7 +169,8 @@ def test_plan_names_the_update_once_a_value_does_not_fit_its_field(trial: Trial,
 
     switch |= {"position": 4.5, "primary_ip": v6, "primary_ip6": v6}
     output = " ".join(trial.run("plan", "--config-file", "config.yml").split())
-    assert "fields: position of dcim.devices (such as 'sw1', id 1)." in output
+    assert "fields: position of dcim.devices" in output
+    assert "'sw1', id 1" in output
     assert "Add fields for them with `apply-ledger init --update" in output
 
     trial.run("init", "--update")

@@ -36,8 +36,8 @@ def test_devices_go_to_the_kind_that_interfaces_point_to(trial: Trial) -> None:
 
     assert trial.list_creates("AcmeSwitch") == {"sw1": {"site": "AMS"}}
     assert trial.list_creates("AcmeInterface") == {"eth0": {"device": "sw1"}}
-    assert "device=AcmeSwitch is a guess, because it is the device of AcmeInterface." in output
-    assert "site=AcmeSite" in output
+    assert "device → AcmeSwitch is a guess, because it is the device of AcmeInterface." in output
+    assert "site → AcmeSite" in output
     assert "--pair" in output
 
 
@@ -75,7 +75,7 @@ def test_loose_synonym_is_a_guess_if_a_relationship_confirms_it(trial: Trial) ->
     trial.serve_source({"ipam.rirs": [RIPE], "ipam.aggregates": [block]})
     trial.serve_kinds(kind("Registry"), kind("Aggregate", relationship("rir", "AcmeRegistry")))
 
-    assert "rir=AcmeRegistry is a guess" in run(trial, "init", "--no-extension")
+    assert "rir → AcmeRegistry is a guess" in run(trial, "init", "--no-extension")
 
 
 def test_same_name_in_the_namespace_of_another_subject_gives_no_pair(trial: Trial) -> None:
@@ -100,7 +100,7 @@ def test_new_kind_is_preferred_to_a_doubtful_one(trial: Trial, field: Row, reaso
     output = run(trial, "init")
     trial.load_extension()
 
-    assert f"device=DcimDevice is new, because {reason}" in output
+    assert f"device → DcimDevice is new, because {reason}" in output
     assert trial.list_creates("DcimDevice").keys() == {"sw1", "sw2"}
 
 
@@ -123,7 +123,7 @@ def test_nautobots_device_roles_go_to_the_kind_that_netbox_has_added(trial: Tria
     rack = kind("Rack") | {"relationships": [relationship("role", "DcimRackRole")]}
     trial.serve_kinds(rack, *added)
 
-    assert "device role=DcimDeviceRole" in run(trial, "init", "--source", "nautobot")
+    assert "device role → DcimDeviceRole" in run(trial, "init", "--source", "nautobot")
 
 
 def test_nautobots_device_roles_keep_the_kind_of_an_earlier_release(trial: Trial) -> None:

@@ -213,7 +213,7 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
 
     add_custom_field(rows, "owner")
     output = plan(0)
-    assert "now have values are not mapped: custom_fields.owner of dcim.devices (such as" in output
+    assert "now have values are not mapped: custom_fields.owner of dcim.devices" in output
     assert f"Add them with {update}" in output
     trial.run(*UPDATE)
     assert load in plan(3)

@@ -307,8 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a new {kind} has taken over the name of an old one. The source still lists some of the old values under "
-            f"that name. Approve to write those values to the new {kind}, or correct them in the source"
+            f"a new {kind} has taken over the name of an old one. The source's row may still describe the old "
+            f"{kind}. Approve if the row is right for the new one. Otherwise, correct the row"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

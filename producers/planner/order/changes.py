@@ -287,8 +287,6 @@ def _diagnose_cycle(
     doubted = _find_doubted_row_in_cycle(cycle, matches)
     replaced = _find_replaced_in_cycle(cycle, preconditions)
     for draft in cycle:
-        names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
-        swapped = f"its {' and '.join(names)}" if names else "a unique value or a link"
         if has_only_creates:
             error = InvalidRowError(
                 f"{draft.row.label} is part of a cycle of mandatory references: {path}.",
@@ -297,10 +295,10 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubted is not None:
             error = InvalidRowError(
-                f"{draft.row.label} cannot be synced, because it would swap {swapped} with another object. "
-                f"The probable cause is that {_describe_rename(doubted, matches)}.",
-                next_action="if the rename is a mistake, reject its request (see `apply-ledger status`). "
-                "Otherwise, approve the request, and give one of the swapping objects a temporary value in Infrahub",
+                f"{draft.row.label} is not synced, because it depends on a suspicious rename: "
+                f"{_describe_rename(doubted, matches)}.",
+                next_action="find the request for that rename with `apply-ledger status`, and approve or reject it. "
+                "The next sync will tell you if anything else is needed",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
             yield _CircularDependency(draft, error, "swap", refuses_plan=False)
@@ -312,6 +310,8 @@ def _diagnose_cycle(
             )
             yield _CircularDependency(draft, error, "replaced while in use")
         else:
+            names = sorted({name for name, other in preconditions.awaited_writes.get(draft, ()) if other in cycle})
+            swapped = f"its {' and '.join(names)}" if names else "a unique value or a link"
             error = InvalidRowError(
                 f"{draft.row.label} swaps {swapped} with another object, and neither can be left empty: {path}.",
                 next_action="give one of the objects a temporary value in the source or in Infrahub, and sync again",
@@ -335,7 +335,7 @@ def _find_doubted_row_in_cycle(cycle: Sequence[Draft], matches: Matches) -> Row 
 def _describe_rename(row: Row, matches: Matches) -> str:
     node = matches.get_node(row)
     old_name = "an object" if node is None else node.short_label
-    return f"the source renames {old_name} to {format_object(row.kind, row.source_ref.identity)}"
+    return f"{old_name} would become {format_object(row.kind, row.source_ref.identity)}"
 
 
 def _find_replaced_in_cycle(cycle: Sequence[Draft], preconditions: Preconditions) -> NodeRecord | None:

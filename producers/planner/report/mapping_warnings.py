@@ -489,7 +489,7 @@ def _format_columns(examples: Mapping[UnmappedColumn, str]) -> str:
     parts = []
     for (endpoint, example), paths in paths_by_row.items():
         part = f"{', '.join(paths)} of {endpoint}"
-        parts.append(f"{part} (such as {example})" if example else part)
+        parts.append(f"{part} (for example in the row {example})" if example else part)
     return escape_text("; ".join(parts))
 
 
