@@ -345,7 +345,7 @@ def _print_pairs(scaffold: Scaffold) -> None:
     print_line(
         "If a table has the wrong kind, remove the files that init created and run init again with --pair 'TABLE=KIND'."
     )
-    print_line("'TABLE=new' gives the table a kind of its own, and 'TABLE=none' leaves it out.")
+    print_line("Use --pair 'TABLE=new' to create a new kind for the table, or --pair 'TABLE=none' to skip the table.")
 
 
 def _print_in_columns(pairs: Sequence[Pair]) -> None:
@@ -449,11 +449,11 @@ def _describe_use(entry: DraftEntry, column: Column) -> str:
         if not field.reads(column):
             continue
         remarks = []
-        # Naming only the first column of a cable's two ends would suggest that the columns are paired wrongly.
-        if field.column is not None and field.column.name != column.name and field.name != entry.cable_ends:
-            remarks.append(f"with {field.column.name}")
         if field.name in entry.identifiers:
             remarks.append(f"key, match: {field.match}" if field.match else "key")
+        # Naming only the first column of a cable's two ends would suggest that the columns are paired wrongly.
+        if field.column is not None and field.column.name != column.name and field.name != entry.cable_ends:
+            remarks.append(f"combined with the column {field.column.name}")
         uses.append(f"{field.name} ({', '.join(remarks)})" if remarks else field.name)
     if uses:
         return f"→ {', '.join(uses)}"

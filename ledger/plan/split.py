@@ -106,7 +106,7 @@ def _explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -
     sentences = {}
     for dependent, prerequisite in find_dependents(content.changes, reasons).items():
         name = names.get(prerequisite, prerequisite)
-        sentences[dependent] = f"this change depends on a change to {name}. That change {reasons[prerequisite]}"
+        sentences[dependent] = f"not synced, because {name} must be changed first. That change {reasons[prerequisite]}"
     return sentences
 
 
@@ -126,7 +126,7 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
         elif change.line is not None:
             reason = reasons[change.target]
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
-                reason = f"{reason}. This object has a second difference: {change.remaining_difference}"
+                reason = f"{reason}. Also, {change.remaining_difference}"
             lines.append(_mark_skipped(change.line, reason, disposition))
     return content.select(drop_unwritten_links(content, kept), lines)
 

@@ -555,7 +555,7 @@ def _format_held_change(change: Resource, ledger: ReviewContext) -> Text:
     if previous_key := get_previous_key(change):
         old_name = format_object(change.kind, change.identity | previous_key)
         text.append(f"  renamed from {old_name}", style="italic")
-    if change.line is not None and change.line.undone_edits:
+    if change.line is not None and change.line.hold == "manual_edit" and change.line.undone_edits:
         edited = ", ".join(map(escape_name, change.line.undone_edits))
         text.append(f"  (overwrites the manual edit of {edited})", style="italic")
     if change.target in ledger.rejected:

@@ -36,7 +36,7 @@ UPDATES = PlannedChanges(other_updates=2)
             "reassigned_ids",
             UPDATES,
             "confirm the renames and apply the whole plan: update 2 objects",
-            "rename nothing, and let the next sync match the renamed rows by name",
+            "rename nothing, because the source's ids are wrong",
         ),
         ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),
         ("branch_agnostic", UPDATES, "update 2 objects without a Proposed Change", "keep the values"),

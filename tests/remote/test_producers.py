@@ -325,8 +325,8 @@ def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     store.delete(old_id, branch=branch)
     store.create("BuiltinTag", {"name": "sw1"}, branch=branch)
     review = " ".join(remote.expect(0, "plan", "--config-file", path).split())
-    assert "has taken over the name" in review
-    assert "correct the row" in review
+    assert "[reused name]" in review
+    assert "correct the source" in review
 
 
 def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:

@@ -205,7 +205,7 @@ def _hold_reassigned_ids(
         elif _is_in_chain(matches, rename):
             sign = f"some {kind} objects would take each other's names"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = "the source dropped a row earlier, and now uses the same id for a row with a different name"
+            sign = "an id that had disappeared from the source is back, with a different name"
         elif rename.node.id in undecided:
             sign = f"an earlier sync already doubted the renames of these {kind} objects"
         else:

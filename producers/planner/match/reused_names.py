@@ -307,8 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"a new {kind} has taken over the name of an old one. The source's row may still describe the old "
-            f"{kind}. Approve if the row is right for the new one. Otherwise, correct the row"
+            f"an old {kind} was replaced by a new one with the same name. This source may still have the data of the "
+            f"old {kind}. Approve if the data is right for the new one. Otherwise, correct the source"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

@@ -295,9 +295,9 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "cycle of creates")
         elif doubted is not None:
             error = InvalidRowError(
-                f"{draft.row.label} is not synced, because it depends on a suspicious rename: "
-                f"{_describe_rename(doubted, matches)}.",
-                next_action="find the request for that rename with `apply-ledger status`, and approve or reject it. "
+                f"{draft.row.label} is not synced, because suspicious renames are waiting for a decision. "
+                f"For example, {_describe_rename(doubted, matches)}.",
+                next_action="find the request with `apply-ledger status`, and approve or reject it. "
                 "The next sync will tell you if anything else is needed",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
