@@ -492,7 +492,7 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     spares_renames = bool(targets) and not is_by_name
     has_other_changes = not holds or not all(hold.doubts_renames or hold.is_guess for hold in holds)
     if spares_renames:
-        stderr.print("The renames were not rejected, and keep waiting for a decision of their own.")
+        stderr.print("The renames are still waiting. Approve or reject them separately.")
     else:
         _print_rejected_renames(approval)
     if "manual_edit" in approval.causes:
@@ -502,7 +502,7 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     if has_other_changes and not approval.is_about_edits:
         stderr.print(
             "Later syncs will skip these changes. "
-            f"To let a sync propose them again, run `apply-ledger approve {approval.run_id} --reason TEXT --yes`."
+            f"To undo the rejection, run `apply-ledger approve {approval.run_id} --reason TEXT --yes`."
         )
     if approval.remainder:
         stderr.print(

@@ -305,7 +305,8 @@ def _list_kept_objects(status: SyncStatus) -> list[str]:
 
 
 def _describe_kept_objects(count: int, command: str) -> str:
-    return f"Left alone: {format_count(count, 'object')} that a person chose to keep. See `apply-ledger {command}`."
+    kept = format_count(count, "object")
+    return f"A person chose to keep {kept} that the source no longer lists. See `apply-ledger {command}`."
 
 
 def describe_adopted_objects(count: int) -> str:
@@ -322,7 +323,7 @@ def describe_rejected_run(run_id: str) -> str:
     return (
         f"The source still asks for changes that were rejected (see `apply-ledger show {run_id}`). "
         "If the changes are wrong, correct the source. "
-        f"To let the next sync propose them again, run `apply-ledger approve {run_id} --reason TEXT --yes`."
+        f"To undo the rejection, run `apply-ledger approve {run_id} --reason TEXT --yes`."
     )
 
 

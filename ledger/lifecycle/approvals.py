@@ -224,7 +224,7 @@ class Approval(BaseModel):
         decision = self.decision
         who = f"{decision.principal.name} (reason: {quote_reason(decision.reason)})" if decision else "nobody"
         command = f"apply-ledger approve {self.run_id} --reason TEXT --yes"
-        return f"rejected by {who}. To let the next sync propose it again, run `{command}`"
+        return f"rejected by {who}. To undo the rejection, run `{command}`"
 
     def covers(self, fingerprint: str) -> bool:
         """Return whether this request is untried and has the same changes, so that no new request is needed."""

@@ -67,13 +67,12 @@ async def test_swap_between_doubted_renames_is_blamed_on_row_ids(pipeline: Pipel
     await sync(pipeline, {"segments": SEGMENTS})
     reassigned = [{"id": 2, "name": "a", "number": 10}, {"id": 1, "name": "b", "number": 20}]
     (problem,) = (await plan(pipeline, {"segments": reassigned})).findings
-    assert "approve or reject it" in problem.next_action
-    assert "would become LabSegment" in problem.message
+    assert "reject them" in problem.next_action
 
 
 async def test_swap_between_children_of_doubted_renames_lets_a_person_reject_those(pipeline: Pipeline) -> None:
     await sync(pipeline, {"hosts": HOSTS, "ports": PORTS})
     run = await plan(pipeline, {"hosts": REASSIGNED_HOSTS, "ports": PORTS})
     (problem,) = run.findings
-    assert "approve or reject it" in problem.next_action
+    assert "reject them" in problem.next_action
     assert [hold.cause for part in run.parts for hold in part.holds] == ["reassigned_ids"]

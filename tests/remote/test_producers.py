@@ -127,7 +127,7 @@ def test_producer_counts_adopted_objects_or_asks_about_them(service: Service, re
     assert [hold["cause"] for hold in request["approval"]["request"]["holds"]] == ["unconfirmed_delete"]
     remote.expect(0, "reject", request["run_id"], "--reason", "In use.", **service.approver)
     remote.sync("--prune-adopted")
-    assert "1 object that a person chose to keep" in remote.expect(0, "status")
+    assert "chose to keep 1 object" in remote.expect(0, "status")
 
 
 def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: CommandLine) -> None:

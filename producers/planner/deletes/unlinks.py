@@ -38,7 +38,7 @@ from producers.planner.deletes.plan import DeletePlan
 from producers.planner.deletes.prune import is_own, is_protected_as_adopted
 from producers.planner.extract.records import NodeRecord
 from producers.planner.match.derived_names import DerivedNames
-from producers.planner.match.renames import find_doubted_row, has_doubted_id
+from producers.planner.match.renames import depends_on_doubted_id, has_doubted_id
 from producers.planner.match.skipped import find_reserved_nodes
 from producers.planner.model import Dependency, DesiredObject, Draft, Matches, PlanningContext, SkippedUnlink, Unlink
 from producers.planner.ownership.kept_keys import withdraw_renames
@@ -82,7 +82,7 @@ def find_unlinks(
         delay = _IN_DOUBT if unlink.peer.id in doubted else delay_finder.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
-            reason = f"{peer.short_label} stays connected for now. That {peer.kind} {delay.reason}"
+            reason = f"{peer.short_label} {delay.reason}. Meanwhile, it stays connected to this {unlink.node.kind}"
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
             disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition
@@ -312,7 +312,7 @@ class _Delay(NamedTuple):
 _GONE = "is gone from the source"
 _IN_GRACE = _Delay(f"{_GONE}, and is due to be deleted after a waiting period (`prune_after`)", "left_alone")
 _SCHEDULED = _Delay(f"{_GONE}, but only a scheduled sync or a sync with --prune deletes it", "left_alone")
-_BLOCKED = _Delay(f"{_GONE}, but cannot be deleted until a problem is fixed (see `apply-ledger status`)", "problem")
+_BLOCKED = _Delay(f"{_GONE}, but a problem blocks its deletion (see `apply-ledger status`)", "problem")
 _IN_DOUBT = _Delay("seems to have been renamed in the source, and the rename is waiting for a decision", "held")
 
 
@@ -403,7 +403,7 @@ def find_doubted_nodes(matches: Matches) -> dict[str, NodeRecord]:
     doubted = {}
     for node_id, row in matches.rows_by_node.items():
         node = matches.destination.nodes[node_id]
-        if node.ref not in source_refs and find_doubted_row(matches, [row.ref]) is not None:
+        if node.ref not in source_refs and depends_on_doubted_id(matches, [row.ref]):
             doubted[node_id] = node
     return doubted
 

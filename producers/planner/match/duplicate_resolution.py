@@ -190,13 +190,13 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                change = f"has asked to rename or delete that object, in run {approval.run_id}"
+                when = f"in run {approval.run_id}"
                 advice = (
                     f"sync source '{source}'" if approval.lifted else "approve that run or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                change = "is waiting to rename that object"
+                when = "with a rename that has not been written yet"
                 advice = f"correct the problems of source '{source}'"
             else:
                 continue
@@ -205,9 +205,9 @@ class _Separator:
             if self._has_other_values(row, node.id):
                 error = PlanningError(
                     f"{row.label} cannot be created yet, because another object in Infrahub has the same name. "
-                    f"Source '{source}' {change}.",
-                    next_action=f"to free the name, {advice}. "
-                    f"To overwrite the other object with your row instead, sync with --force-conflicts",
+                    f"Another source, '{source}', will free that name {when}.",
+                    next_action=f"{advice}, and then sync again. "
+                    f"To overwrite the existing object instead, sync with --force-conflicts",
                 )
                 self._problems.block(row.record, error, OUTGOING_KEY)
                 self._wait([row])

@@ -292,17 +292,17 @@ def _find_doubted_records(matches: Matches) -> set[SourceRecord]:
     return {record for record in matches.holds.writes if has_doubted_id(matches, record)}
 
 
-def find_doubted_row(matches: Matches, refs: Iterable[ObjectRef]) -> Row | None:
-    """Return a row that a reassigned id may have mismatched, among some rows and their ancestors."""
+def depends_on_doubted_id(matches: Matches, refs: Iterable[ObjectRef]) -> bool:
+    """Return whether a reassigned row id may have mismatched one of some rows, or one of their ancestors."""
     pending = list(refs)
     while pending:
         row = matches.get_row(matches.get_id(pending.pop()))
         if row is None:
             continue
         if has_doubted_id(matches, row.record):
-            return row
+            return True
         pending += row.parents
-    return None
+    return False
 
 
 def claim_doubted_keys(

@@ -307,8 +307,9 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"an old {kind} was replaced by a new one with the same name. This source may still have the data of the "
-            f"old {kind}. Approve if the data is right for the new one. Otherwise, correct the source"
+            f"this source may be out of date. In Infrahub, one {kind} was replaced by a new one with the same name, "
+            "but the source still has some of the old values. Approve if those values are right for the new "
+            f"{kind}. Otherwise, correct the source"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

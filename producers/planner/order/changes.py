@@ -25,7 +25,6 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace
 
-from ledger.plan.describe import format_object
 from ledger.plan.model import PlannedOperation
 from producers.errors import InvalidRowError
 from producers.planner.deletes.plan import DeletePlan
@@ -37,7 +36,7 @@ from producers.planner.deletes.prune import (
     prepare_prune,
 )
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
-from producers.planner.match.renames import find_doubted_row
+from producers.planner.match.renames import depends_on_doubted_id
 from producers.planner.match.skipped import explain_unreachable, find_skipped_nodes, is_unreachable
 from producers.planner.model import Dependency, Draft, Matches, PlanningContext, Row, StageHolds
 from producers.planner.order.dependencies import list_referrer_dependencies
@@ -284,7 +283,7 @@ def _diagnose_cycle(
     """Yield an error with advice for each write in a dependency cycle."""
     path = " -> ".join(draft.row.label for draft in [*cycle, cycle[0]])
     has_only_creates = all(draft.node is None for draft in cycle)
-    doubted = _find_doubted_row_in_cycle(cycle, matches)
+    doubts_row_ids = any(_may_be_mismatched(draft, matches) for draft in cycle)
     replaced = _find_replaced_in_cycle(cycle, preconditions)
     for draft in cycle:
         if has_only_creates:
@@ -293,11 +292,10 @@ def _diagnose_cycle(
                 next_action="make a reference optional in the schema, or remove one of them",
             )
             yield _CircularDependency(draft, error, "cycle of creates")
-        elif doubted is not None:
+        elif doubts_row_ids:
             error = InvalidRowError(
-                f"{draft.row.label} is not synced, because suspicious renames are waiting for a decision. "
-                f"For example, {_describe_rename(doubted, matches)}.",
-                next_action="find the request with `apply-ledger status`, and approve or reject it. "
+                f"{draft.row.label} is not synced, because it depends on renames that are waiting for a decision.",
+                next_action="find the renames with `apply-ledger status`, and approve or reject them. "
                 "The next sync will tell you if anything else is needed",
             )
             # If the plan were refused, nobody could reject the renames that probably cause this.
@@ -319,23 +317,15 @@ def _diagnose_cycle(
             yield _CircularDependency(draft, error, "swap")
 
 
-def _find_doubted_row_in_cycle(cycle: Sequence[Draft], matches: Matches) -> Row | None:
-    """Return a row that a reassigned id may have mismatched: a draft's row, a peer that it writes, or an ancestor.
+def _may_be_mismatched(draft: Draft, matches: Matches) -> bool:
+    """Return whether a reassigned row id may have mismatched a draft's row, a peer that it writes, or an ancestor.
 
     If two devices are matched the wrong way round, their interfaces seem to swap their unique values too.
     """
-    refs = []
-    for draft in cycle:
-        refs.append(draft.row.ref)
-        for name in draft.list_changed_links():
-            refs += draft.desired.peers[name]
-    return find_doubted_row(matches, refs)
-
-
-def _describe_rename(row: Row, matches: Matches) -> str:
-    node = matches.get_node(row)
-    old_name = "an object" if node is None else node.short_label
-    return f"{old_name} would become {format_object(row.kind, row.source_ref.identity)}"
+    refs = [draft.row.ref]
+    for name in draft.list_changed_links():
+        refs += draft.desired.peers[name]
+    return depends_on_doubted_id(matches, refs)
 
 
 def _find_replaced_in_cycle(cycle: Sequence[Draft], preconditions: Preconditions) -> NodeRecord | None:

@@ -25,7 +25,7 @@ from ledger.plan.describe import format_object, is_reference
 from ledger.plan.keys import is_usable
 from producers.errors import InvalidRowError
 from producers.planner.extract.records import NodeRecord, ObjectRef
-from producers.planner.match.renames import find_doubted_row
+from producers.planner.match.renames import depends_on_doubted_id
 from producers.planner.model import DesiredObject, Matches, PlanningContext, Row
 from producers.planner.ownership.conflicts import would_lose
 from producers.planner.ownership.drift import DriftJudge, note_kept
@@ -71,7 +71,7 @@ def _skip_row(matches: Matches, row: Row, kept: ObjectRef, problems: Problems) -
         "a person. However, that key is incomplete or belongs to another row."
     )
     advice = "give the object the same key in Infrahub and in all sources"
-    if find_doubted_row(matches, [row.ref]) is not None:
+    if depends_on_doubted_id(matches, [row.ref]):
         # An error would refuse the plan, and nobody could reject the renames that probably cause this.
         advice = f"if the rows describe different objects than before, reject the waiting renames; otherwise {advice}"
         problems.block(row.record, InvalidRowError(message, next_action=advice), "doubted key cannot be kept")
