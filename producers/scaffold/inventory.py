@@ -180,7 +180,7 @@ class Inventory:
             warnings.append(f"Not counted, because their names suggest secrets: {', '.join(secrets)}.")
         if self._lacks_description:
             warnings.append(
-                f"{self.catalog.title} sent no OpenAPI document to describe its field types, so they were guessed "
+                f"{self.catalog.title} sent no OpenAPI document to describe its field types, so they were inferred "
                 "from the data. Check the types in the schema extension."
             )
         return warnings
