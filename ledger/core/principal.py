@@ -5,7 +5,7 @@ Commands and events record a principal as fields of their body::
     {"actor": "ada", "proof": "token", "via": "5f0c9d1e2b3a4c6d", "reason": "CHG-1007"}
 
 This principal is displayed as ``ada (token)``. Nobody can imitate the label by passing the same text to ``--actor``,
-because that name would be displayed as ``"ada (token)" (unverified name)``.
+because that name would be displayed as ``"ada (token)" (unverified user)``.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ _LABELS: Mapping[Proof, str] = {
     "sign_in": "signed in",
     "token": "token",
     "database_login": "database login",
-    "claim": "unverified name",
+    "claim": "unverified user",
 }
 _MAX_SHOWN_LENGTH = 64
 _PLAIN_NAME = re.compile(r"[\w.@+' -]+")

@@ -120,7 +120,7 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
     for loss in losses:
         groups[loss.is_part, loss.keep.rejection.principal.name, loss.keep.run_id].append(loss.item)
 
-    clauses = ["deleting would override an earlier rejection"]
+    clauses = []
     for (is_part, keeper, run_id), items in sorted(groups.items(), key=lambda group: group[0]):
         names = [format_object(item.kind, item.identity, secrets=secrets) for item in items[:_MAX_NAMED_OBJECTS]]
         if len(items) > len(names):
@@ -128,7 +128,8 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
         kept = ", ".join(names)
         if is_part:
             kept = f"the object that has {kept}"
-        clauses.append(f"user '{keeper}' chose to keep {kept} (run {run_id})")
+        clauses.append(f"user '{keeper}' earlier chose to keep {kept} (run {run_id})")
+    clauses.append("approving overrides that choice")
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
     return Hold(cause="approval_rule", reason=join_reasons(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))
 

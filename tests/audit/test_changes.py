@@ -67,9 +67,9 @@ async def test_changes_are_what_was_or_may_have_been_written(projected: Ledger) 
     found = await read(projected)
     descriptions = [item for item in found if item.field == "description"]
     assert [(item.name, item.old, item.new, item.confirmed, str(item.committer)) for item in descriptions[2:]] == [
-        ("red", "a", "warm", False, "bob (unverified name)"),
-        ("red", "a", "warm", True, "bob (unverified name)"),
-        ("red", "warm", "a", False, "ada (unverified name)"),
+        ("red", "a", "warm", False, "bob (unverified user)"),
+        ("red", "a", "warm", True, "bob (unverified user)"),
+        ("red", "warm", "a", False, "ada (unverified user)"),
     ]
     assert [item.key for item in found] == sorted({item.key for item in found})
     assert len(found) == 14
@@ -287,7 +287,7 @@ async def test_report_lists_exceptions_that_wrote_nothing(recording: Recorder, p
     assert "max_deletes 5 500 (1 change)" in report["rules"]
     assert "max_deletes 500 " in (await read_report(ledger, ChangeFilter(start=end + 1)))["rules"]
     assert "set_by" not in report["policy"]
-    assert "eve (unverified name) failover" in report["losses"]
+    assert "eve (unverified user) failover" in report["losses"]
     assert "forced" not in await read_report(ledger, ALL.with_object(["blue"]))
 
 
@@ -339,14 +339,14 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
 
     approved, _, released, _ = await read(ledger, ChangeFilter(actor="grace"))
     assert (str(approved.approver), approved.releaser) == ("grace (token)", None)
-    assert (released.approver, str(released.releaser)) == (None, "grace (unverified name)")
+    assert (released.approver, str(released.releaser)) == (None, "grace (unverified user)")
     report = await read_report(ledger)
     assert (
         "Changes 4 in 2 runs, 2 approved Deletes 4 of the changes: 2 approved, 2 without approval" in report["result"]
     )
     assert "Deletes without approval : 2 Accepted despite a guard : 1" in report["result"]
     assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
-    assert "Accepted by grace (unverified name) it is risky fine" in report["guards"]
+    assert "Accepted by grace (unverified user) it is risky fine" in report["guards"]
     assert "grace acceptor" in report["unverified"]
 
 
@@ -381,7 +381,7 @@ async def test_report_lists_what_was_refused_or_rejected(recording: Recorder) ->
 
     text = (await read_report(ledger))["refusals"]
     assert "Refused by the writer, with 1 operation planned It failed." in text
-    assert "Rejected in part by grace (unverified name) : in use delete BuiltinTag 'blue' rejected" in text
+    assert "Rejected in part by grace (unverified user) : in use delete BuiltinTag 'blue' rejected" in text
     for where in (ChangeFilter(source="b"), ChangeFilter(start=refused_at + 1)):
         assert "run-stale" not in (await read_report(ledger, where))["refusals"]
 

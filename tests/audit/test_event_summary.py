@@ -20,22 +20,22 @@ from ledger.cli.replay import summarize_event
         (
             "plan.committed",
             {"commit": {"source": "netbox", "actor": "ada", "reason": "CHG-1", "run_id": "r"}},
-            "source netbox, actor ada (unverified name), reason CHG-1",
+            "source netbox, actor ada (unverified user), reason CHG-1",
         ),
         (
             "run.started",
             {"source": "netbox", "actor": "eve", "reason": "renewed"},
-            "source netbox, actor eve (unverified name), reason renewed",
+            "source netbox, actor eve (unverified user), reason renewed",
         ),
         (
             "run.resumed",
             {"actor": "eve", "reason": "looked\nat it"},
-            r"actor eve (unverified name), reason looked\u000aat it",
+            r"actor eve (unverified user), reason looked\u000aat it",
         ),
         (
             "plan.refused",
             {"findings": [{"code": "StaleError"}], "actor": "eve"},
-            "StaleError; actor eve (unverified name)",
+            "StaleError; actor eve (unverified user)",
         ),
         ("operation.applied", {"node_id": "18000b68", "sent_ms": 1}, "node 18000b68"),
         ("operation.unknown", {"error": "ReadTimeout", "message": "long"}, "error ReadTimeout"),

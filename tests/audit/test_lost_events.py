@@ -286,7 +286,7 @@ async def test_commands_write_nothing_after_a_restore_until_the_loss_is_accepted
     cli.expect(ExitCode.STALE, "apply", *reviewed(planned), "--allow-stale")
     release_next_pass(cli)
     assert cli.mutations() == 2
-    assert "grace (unverified name) accepted the loss of events up to 1" in cli.expect(ExitCode.DONE, "verify")
+    assert "grace (unverified user) accepted the loss of events up to 1" in cli.expect(ExitCode.DONE, "verify")
 
 
 @pytest.mark.slow

@@ -130,8 +130,8 @@ def test_lost_response_exits_5_and_can_be_resumed(cli: CommandLine, planned: dic
     assert cli.run("runs", "--output", "json", "show", planned["run_id"]).stdout.startswith("{")
     shown = cli.expect(0, "runs", "show", planned["run_id"])
     for text in (
-        "by jo (unverified name): CHG-1007",
-        "by ana (unverified name): ok",
+        "by jo (unverified user): CHG-1007",
+        "by ana (unverified user): ok",
         "attempt 1 applied (OutcomeUnknownError",
         "attempt 2 applied",
     ):

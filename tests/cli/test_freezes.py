@@ -51,7 +51,7 @@ def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) 
         (0, ("status",)),
     ):
         output = own.expect(code, *command)
-        assert "frozen by ada (unverified name)" in output
+        assert "frozen by ada (unverified user)" in output
         assert "FREEZE-1" in output
     assert own.read(0, "runs") == []
     assert own.mutations() == 0

@@ -282,9 +282,9 @@ def test_executing_command_is_not_listed_as_waiting(capsys: pytest.CaptureFixtur
     waiting = [
         line for line in _render(capsys, running=True, writer=WRITER, open_commands=commands) if "waiting" in line
     ]
-    assert waiting == ["  waiting: stop, submitted 2026-11-30T02:52:00Z by jo (unverified name): freeze"]
+    assert waiting == ["  waiting: stop, submitted 2026-11-30T02:52:00Z by jo (unverified user): freeze"]
     waiting = [line for line in _render(capsys, open_commands=commands) if "waiting" in line]
-    assert waiting[0] == "  waiting: resume, submitted 2026-11-30T02:52:00Z by ana (unverified name)"
+    assert waiting[0] == "  waiting: resume, submitted 2026-11-30T02:52:00Z by ana (unverified user)"
     assert len(waiting) == 2
 
 
@@ -296,8 +296,8 @@ def test_timeline_shows_latest_entries_in_order(capsys: pytest.CaptureFixture[st
     steps.append(_step(2000, "stopped", principal={"name": "jo\x1b[2J"}, reason="freeze"))
     output = [line for line in _render(capsys, timeline=steps) if "event" in line and "2026" in line]
     assert len(output) == MAX_ITEMS
-    assert output[0].endswith("event     3  from operation 3 on, by ana (unverified name)")
-    assert output[-1] == '  stopped      2026-11-30T02:52:00Z  event 2,000  by "jo\\u001b[2J" (unverified name): freeze'
+    assert output[0].endswith("event     3  from operation 3 on, by ana (unverified user)")
+    assert output[-1] == '  stopped      2026-11-30T02:52:00Z  event 2,000  by "jo\\u001b[2J" (unverified user): freeze'
 
 
 def test_unrelated_events_are_counted_separately(capsys: pytest.CaptureFixture[str]) -> None:

@@ -26,17 +26,17 @@ TOKEN_ID = "0123456789abcdef"
     ids=["plain", "parentheses", "look-alikes", "quote", "controls", "padding"],
 )
 def test_name_cannot_imitate_or_hide_its_proof(name: str, shown: str) -> None:
-    assert str(Principal(name=name)) == f"{shown} (unverified name)"
+    assert str(Principal(name=name)) == f"{shown} (unverified user)"
 
 
 @pytest.mark.parametrize(
     ("body", "shown"),
     [
         ({"actor": f"ada (token {TOKEN_ID})", "authenticated": True}, "ada (token)"),
-        ({"actor": f"ada (token {TOKEN_ID})", "authenticated": False}, f'"ada (token {TOKEN_ID})" (unverified name)'),
+        ({"actor": f"ada (token {TOKEN_ID})", "authenticated": False}, f'"ada (token {TOKEN_ID})" (unverified user)'),
         ({"actor": "scheduler", "authenticated": True}, "scheduler (database login)"),
         ({"actor": "grace", "token_id": TOKEN_ID}, "grace (token)"),
-        ({"actor": "grace", "token_id": None}, "grace (unverified name)"),
+        ({"actor": "grace", "token_id": None}, "grace (unverified user)"),
     ],
 )
 def test_first_release_proves_only_what_it_vouched_for(body: dict[str, Any], shown: str) -> None:
@@ -57,7 +57,7 @@ def test_claims_are_marked_and_a_release_is_no_approval(cli: CommandLine) -> Non
     for command in (("history", "BuiltinTag", "c", *branch), ("runs", "show", run_id)):
         output = cli.expect(0, *command)
         assert all(
-            text in output for text in ('by "ada (token)" (unverified name)', "confirmed", "by grace (unverified name)")
+            text in output for text in ('by "ada (token)" (unverified user)', "confirmed", "by grace (unverified user)")
         )
         assert "approved" not in output
 

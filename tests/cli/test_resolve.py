@@ -105,7 +105,7 @@ async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site
     await sync(site, "sheet")
     assert site.read() == {"a": "right", "b": "wrong"}
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
-    assert "owner, chosen by ada (unverified name)" in site.cli.expect(0, "blame", "a")
+    assert "owner, chosen by ada (unverified user)" in site.cli.expect(0, "blame", "a")
 
 
 async def test_only_the_chosen_write_names_the_person_and_is_found_by_the_ticket(
@@ -117,7 +117,7 @@ async def test_only_the_chosen_write_names_the_person_and_is_found_by_the_ticket
     site.cli.sync("--actor", "bob", "--reason", "NIGHTLY")
 
     chosen = [("a", '"right"', "ada", "CHG-7")]
-    statement = '"right" (chosen by ada (unverified name): "CHG-7")'
+    statement = '"right" (chosen by ada (unverified user): "CHG-7")'
     for options in ("--reason chg-7", "--actor ada", "--actor ada --reason NIGHTLY", "--actor bob --reason CHG-7"):
         assert list_history(site, *options.split()) == chosen
         assert statement in site.cli.expect(0, "history", "a", *options.split())
@@ -172,8 +172,8 @@ async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_exp
     site.cli.expect(0, "export", "evidence")
     report = site.cli.expect(0, "history", "--export", "evidence", "--output", "html")
     section = report.partition('<section id="resolved">')[2].partition("</section>")[0]
-    assert section.count("<td>description</td><td>tags</td><td>ada (unverified name)</td><td>CHG-7</td>") == 2
-    assert report.count("Chosen by <bdi>ada (unverified name)</bdi>") == 2
+    assert section.count("<td>description</td><td>tags</td><td>ada (unverified user)</td><td>CHG-7</td>") == 2
+    assert report.count("Chosen by <bdi>ada (unverified user)</bdi>") == 2
 
 
 async def test_chosen_name_renames_the_object(site: Installation) -> None:

@@ -179,5 +179,5 @@ def test_freeze_outlasts_its_writer_and_refuses_every_kind_of_commit(
     cli.expect(0, "export", "evidence")
     report = cli.expect(0, "history", "--export", "evidence", "--output", "html")
     period = report.partition('<section id="freezes">')[2].partition("</section>")[0]
-    assert "ada (unverified name)</bdi>: INC-2041" in period
+    assert "ada (unverified user)</bdi>: INC-2041" in period
     assert "the operator (token)</bdi>: INC-2041 is closed" in period

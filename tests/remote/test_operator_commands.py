@@ -31,7 +31,7 @@ NAMES = {
     r"[0-9a-f]{64}|[0-9a-f-]{36}|op_[0-9a-f]{16}": "ID",
     r"team-[0-9a-f]{8}": "TEAM",
     r"http://\S+/bindings/\d+": "DASHBOARD",
-    r"(the operator|[\w.-]+) \((token|unverified name|database login)\)": "PERSON",
+    r"(the operator|[\w.-]+) \((token|unverified user|database login)\)": "PERSON",
     r" +": " ",
 }
 TIMING = re.compile(

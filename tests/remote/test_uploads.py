@@ -245,7 +245,7 @@ async def test_only_an_equal_message_commits_an_upload(uploader: Uploader, token
     assert "valid token" in await publish(commits[0], policy=Policy(allow_deletes=True))
     assert "valid token" in await publish(commits[0], artifact_digest="0" * 64)
     assert await publish(commits[0]) == "the operator (token)"
-    assert await publish(not_uploaded, actor="ada") == "ada (unverified name)"
+    assert await publish(not_uploaded, actor="ada") == "ada (unverified user)"
     async with connection_to(uploader.dsn) as connection:
         await connection.execute("alter table ledger.api_token disable trigger user")  # It protects the expiry.
         await connection.execute(f"update ledger.api_token set {token_end} = clock_timestamp()")

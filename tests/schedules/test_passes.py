@@ -437,7 +437,7 @@ def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None
     assert "No worker runs this schedule" in cli.expect(0, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "pause", NAME, "--reason", "freeze", "--actor", "ada")
     status = cli.expect(0, "status")
-    assert 'Paused by ada (unverified name): "freeze"' in status
+    assert 'Paused by ada (unverified user): "freeze"' in status
     assert f"apply-ledger syncs unpause {NAME}" in status
     assert cli.expect(0, "syncs", "-o", "json", NAME).startswith("{")
     assert f"syncs unpause {NAME}" in cli.expect(1, "syncs", "trigger", NAME)

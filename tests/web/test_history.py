@@ -33,7 +33,7 @@ async def test_page_offers_its_selection_as_csv_and_as_a_report(site: Served) ->
         page = (await user.get(f"/history?{FILTERS}&kind=")).text
         table, report = [await user.get(html.unescape(url)) for url in re.findall(r'"([^"]*/download[^"]*)"', page)]
     for text in (page, report.text):
-        assert ("bob (unverified name)" in text, "first import" in text) == (True, False)
+        assert ("bob (unverified user)" in text, "first import" in text) == (True, False)
         assert "(unchecked)" in text  # The run was resumed without a freshness check.
     assert "from <time>2000-01-01 00:00:00</time> to" in report.text
     assert "does not cover the rest of the requested period, up to <time>2999-01-01 23:59:59</time>" in report.text

@@ -122,7 +122,7 @@ def test_tokens_are_created_listed_and_revoked(cli: CommandLine) -> None:
     assert (entry["created_actor"], entry["revoked_actor"], entry["revoked_at"]) == (user, None, None)
     assert (revoked["state"], revoked["revoked_actor"], revoked["revoked_by"]) == ("revoked", user, entry["created_by"])
     assert revoked["revoked_at"] >= revoked["created_at"]
-    assert f"{user} (unverified name)" in cli.run("token", "list", "--output", "table").stdout
+    assert f"{user} (unverified user)" in cli.run("token", "list", "--output", "table").stdout
     assert cli.run("token", "revoke", "no such token").returncode == 1
     assert cli.run("token", "create", "a\nb", "--role", "reader").returncode == 64
 

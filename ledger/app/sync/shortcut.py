@@ -280,7 +280,7 @@ class Shortcut:
             return "Infrahub has changed"
         rules = saved.build_rules(watch.schema)
         if await self._has_ledger_changed(saved, revisions, rules) or await self._has_request_ended(saved.plan):
-            return "another run or a decision has been recorded since the last sync"
+            return "the last plan may be out of date"
         ledger = await self.context.get_ledger()
         if await has_unrecorded_endings(ledger, reader.branches):  # Planning records them.
             return "a Proposed Change or a branch was merged, closed or deleted"

@@ -82,7 +82,7 @@ def find_unlinks(
         delay = _IN_DOUBT if unlink.peer.id in doubted else delay_finder.find_delay(unlink.peer.id)
         if delay is not None and unlink not in known:
             peer = context.destination.nodes[unlink.peer.id]
-            reason = f"{peer.short_label} {delay.reason}. Meanwhile, it stays connected to this {unlink.node.kind}"
+            reason = f"disconnecting {peer.short_label} is postponed. That {peer.kind} {delay.reason}"
             delays_new_peers = loss is _Loss.UNCLEAR
             # The link to a kept object needs no attention, unless it blocks a peer that the source asks for.
             disposition = "left_alone" if delay.is_kept and not delays_new_peers else delay.disposition

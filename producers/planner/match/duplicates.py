@@ -240,8 +240,8 @@ def _build_duplicate_error(
         locations += f" and {unlisted} more"
     return DestinationIdentityCollisionError(
         f"{row.label} has the same key as {locations}.",
-        checked=f"the identity of {_describe_spelling(row, respelled)}",
-        expected="an identity that no other row has",
+        checked=f"the key of {_describe_spelling(row, respelled)}",
+        expected="a key that no other row has",
         found=found,
         next_action=advice,
     )

@@ -205,7 +205,7 @@ def _build_identifier_error(mapped: KindMapping, record: SourceRecord, missing: 
     return UnkeyedCreateRefusedError(
         f"{record.label} has an incomplete key: {parts}.",
         checked=f"the key of {record.label}",
-        expected=f"a usable value for each of the identifiers {', '.join(mapped.identifiers)}",
+        expected=f"a value in every field of the key ({', '.join(mapped.identifiers)})",
         found=parts,
         next_action=advice,
     )

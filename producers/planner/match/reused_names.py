@@ -307,9 +307,9 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"this source may be out of date. In Infrahub, one {kind} was replaced by a new one with the same name, "
-            "but the source still has some of the old values. Approve if those values are right for the new "
-            f"{kind}. Otherwise, correct the source"
+            f"the source may still describe a replaced {kind}. Its replacement in Infrahub has the same name, and "
+            f"would get the old {kind}'s data. Approve if that data is right for the replacement too. "
+            "Otherwise, correct the source"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target
