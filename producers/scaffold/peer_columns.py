@@ -214,7 +214,7 @@ class FileLinker:
                 entry.id_comment = "Links refer to this column. Keep its values unique."
                 entry.warnings.append(
                     f"When you edit '{entry.row_set}', keep the column '{target.column.name}' filled and unique, "
-                    "because other rows refer to it. Two different rows with the same value would not be synced."
+                    "because links use it to find a row. Rows that repeat a value would not be synced."
                 )
 
 

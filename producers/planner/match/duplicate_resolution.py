@@ -190,13 +190,13 @@ class _Separator:
             approval = context.ledger.decisions.outgoing_keys.get(node.id)
             if approval is not None:
                 source = approval.request.source
-                when = f"in run {approval.run_id}"
                 advice = (
-                    f"sync source '{source}'" if approval.lifted else "approve that run or merge its Proposed Change"
+                    f"sync source '{source}'"
+                    if approval.lifted
+                    else f"approve run {approval.run_id} or merge its Proposed Change"
                 )
             elif node.id in context.claims.pending_renames:
                 source = context.claims.pending_renames[node.id]
-                when = "with a rename that has not been written yet"
                 advice = f"correct the problems of source '{source}'"
             else:
                 continue
@@ -205,7 +205,7 @@ class _Separator:
             if self._has_other_values(row, node.id):
                 error = PlanningError(
                     f"{row.label} cannot be created yet, because another object in Infrahub has the same name. "
-                    f"Another source, '{source}', will free that name {when}.",
+                    f"Source '{source}' wants to rename or delete the existing object, but has not done so yet.",
                     next_action=f"{advice}, and then sync again. "
                     f"To overwrite the existing object instead, sync with --force-conflicts",
                 )
