@@ -297,6 +297,7 @@ def _print_load_and_sync(
     address = ["env", f"INFRAHUB_ADDRESS={result.binding.url}"] if options.url else []
     if result.extension_file is not None and result.is_sandbox:
         print_next(shlex.join(build_sandbox_command(str(result.extension_file), result.binding.url)))
+        # A remark in brackets on the same line would stop the command from working when it is pasted.
         stderr.print("  This command loads the schema extension into the sandbox.")
     elif result.extension_file is not None:
         print_next(shlex.join([*address, *build_load_command(str(result.extension_file)), *branch]))

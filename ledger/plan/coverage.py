@@ -154,12 +154,8 @@ class EditAuthor(StrictModel):
     edited_at: str = Field(pattern=_UTC_TIME)
 
     def __str__(self) -> str:
-        return f"{escape_name(self.account)} at {self.format_time()}"
-
-    def format_time(self) -> str:
-        """Return the time of the edit, such as ``2027-01-04 09:30:43 UTC``."""
         day, time = self.edited_at.split("T")
-        return f"{day} {time[:8]} UTC"
+        return f"{escape_name(self.account)} at {day} {time[:8]} UTC"
 
     def describe_statement(self) -> str:
         """Return the clause for an author that comes from a plan. The writer does not check it."""

@@ -60,5 +60,5 @@ def format_unapplied(skipped: Mapping[Disposition, int], *, in_grace: int, witho
             reasons.append(reason)
         elif count:
             reasons.append(f"{count:,} {reason}")
-    explanation = ", ".join(reasons) or "deliberately not synced"
+    explanation = ", ".join(reasons) or "not synced"
     return [*totals, f"{left_alone:,} left alone ({explanation})"]

@@ -126,7 +126,7 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
         elif change.line is not None:
             reason = reasons[change.target]
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
-                reason = f"{reason}. Apart from this change, {change.remaining_difference}"
+                reason = f"{reason}. Unrelated to that change: {change.remaining_difference}"
             lines.append(_mark_skipped(change.line, reason, disposition))
     return content.select(drop_unwritten_links(content, kept), lines)
 

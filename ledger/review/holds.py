@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ledger.core.text import join_reasons
-from ledger.plan.holds import Hold, HoldCause, select_holds
+from ledger.plan.holds import Hold, HoldCause, label_cause, select_holds
 from ledger.plan.saved import Resource
 
 
@@ -30,17 +30,26 @@ class HeldChanges(NamedTuple):
 
 def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[HeldChanges]:
     """Group ``changes`` by hold label, keeping their order. A change with several holds is in several groups."""
+    # A change records only its cause, so a label depends on all holds of that cause, and not on one hold alone.
+    labels: dict[tuple[HoldCause, bool], str] = {}
+    for cause, keeps_object in dict.fromkeys(map(_get_cause, holds)):
+        labels[cause, keeps_object] = label_cause(cause, holds, keeps_object=keeps_object)
+
     # "It deletes 3 objects" refers to the plan, so it goes before the sentences about a person who kept an object.
     in_reading_order = sorted(holds, key=lambda hold: bool(hold.kept_by))
     groups = {}
-    for label in dict.fromkeys(hold.label for hold in holds):
-        reason = join_reasons(hold.reason for hold in in_reading_order if hold.label == label)
+    for label in dict.fromkeys(labels.values()):
+        reason = join_reasons(hold.reason for hold in in_reading_order if labels[_get_cause(hold)] == label)
         groups[label] = HeldChanges(label, reason, [])
     for change in changes:
         for cause, keeps_object in list_causes(change):
             if own_holds := select_holds(holds, cause, keeps_object=keeps_object):
-                groups[own_holds[0].label].changes.append(change)
+                groups[labels[_get_cause(own_holds[0])]].changes.append(change)
     return list(groups.values())
+
+
+def _get_cause(hold: Hold) -> tuple[HoldCause, bool]:
+    return hold.cause, hold.field is not None
 
 
 def list_causes(resource: Resource) -> list[tuple[HoldCause, bool]]:

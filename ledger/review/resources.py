@@ -506,9 +506,7 @@ def _describe_edits(line: CoverageLine) -> str:
     fields_by_note: dict[str, list[str]] = {}
     for name in line.undone_edits:
         author = line.edit_authors.get(name)
-        note = ""
-        if author is not None:
-            note = f", edited in Infrahub at {author.format_time()} by {escape_name(author.account)} (unverified user)"
+        note = f" ({author.describe_statement()})" if author else ""
         fields_by_note.setdefault(note, []).append(name)
     return shorten_text("; ".join(", ".join(names) + note for note, names in fields_by_note.items()))
 
@@ -555,9 +553,6 @@ def _format_held_change(change: Resource, ledger: ReviewContext) -> Text:
     if previous_key := get_previous_key(change):
         old_name = format_object(change.kind, change.identity | previous_key)
         text.append(f"  previously {old_name}", style="italic")
-    if change.line is not None and change.line.hold == "manual_edit" and change.line.undone_edits:
-        edited = ", ".join(map(escape_name, change.line.undone_edits))
-        text.append(f"  (overwrites the manual edit of {edited})", style="italic")
     if change.target in ledger.rejected:
         text.append("  rejected", style="bold")
     return text

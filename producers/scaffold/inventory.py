@@ -180,8 +180,8 @@ class Inventory:
             warnings.append(f"Not counted, because their names suggest secrets: {', '.join(secrets)}.")
         if self._lacks_description:
             warnings.append(
-                f"{self.catalog.title} sent no OpenAPI document to describe its field types, so they were inferred "
-                "from the data. Check the types in the schema extension."
+                f"{self.catalog.title} sent no OpenAPI document to describe its field types, so init inferred "
+                "the types from the data."
             )
         return warnings
 

@@ -213,8 +213,8 @@ class FileLinker:
                 entry.id_columns = target.id_columns
                 entry.id_comment = "Links refer to this column. Keep its values unique."
                 entry.warnings.append(
-                    f"When you edit '{entry.row_set}', keep the column '{target.column.name}' filled and unique, "
-                    "because links use it to find a row. Rows that repeat a value would not be synced."
+                    f"When you edit '{entry.row_set}', keep the column '{target.column.name}' filled and unique. "
+                    "Rows that repeat a value would not be synced."
                 )
 
 

@@ -277,7 +277,7 @@ def test_commands_show_the_author_of_an_edit_and_an_unchecked_old_value(cli: Com
     cli.sandbox.store.update(node_id, {"description": "second"}, branch=cli.branch, account="ada")
     assert "ada at 20" in cli.run("drift", *branch).stdout
     planned = cli.plan()
-    assert "by ada (unverified user)" in " ".join(cli.run("show", planned["run"]).stdout.split())
+    assert "description (edited in Infrahub by ada at" in cli.run("show", planned["run"]).stdout
 
     cli.summary(cli.apply(planned, "--freshness", "none"), 0)
     for terms in ([], ["red"]):

@@ -177,9 +177,7 @@ async def test_objects_in_use_count_toward_a_mass_delete(lab: Lab) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("confirmed", "reason"), [({"token": "old"}, "its token changed"), (None, "missing from source")]
-)
+@pytest.mark.parametrize(("confirmed", "reason"), [({"token": "old"}, "the token of"), (None, "missing from source")])
 async def test_prune_is_held_until_the_settings_are_confirmed(
     lab: Lab, confirmed: dict[str, str] | None, reason: str
 ) -> None:

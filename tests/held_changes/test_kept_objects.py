@@ -312,7 +312,7 @@ async def test_keeping_an_object_leaves_a_swap_of_names_waiting(net: Network, to
     status = await get_sync(net.context, "net")
     assert (status.waiting_runs, status.kept_objects, net.read()) == ((remainder,), 2, nodes)
 
-    assert "match by name" in (await net.app.get_run(remainder)).request_labels.reject
+    assert "by key" in (await net.app.get_run(remainder)).request_labels.reject
     address_id = net.find("ip")
     assert (await net.app.reject(remainder, reason="The ids are wrong.", token=token)).remainder is None
     await net.sync()

@@ -36,7 +36,7 @@ UPDATES = PlannedChanges(other_updates=2)
             "reassigned_ids",
             UPDATES,
             "confirm the renames and apply the whole plan: update 2 objects",
-            "rename nothing now, and make later syncs match by name instead of by id",
+            "rename nothing now, and let the next sync match these rows by key instead of by id",
         ),
         ("destination_changed", UPDATES, "repair Infrahub: update 2 objects", "keep the values"),
         ("branch_agnostic", UPDATES, "update 2 objects without a Proposed Change", "keep the values"),

@@ -8,9 +8,10 @@ from typing import get_args
 import pytest
 
 from ledger.plan.coverage import CoverageLine
-from ledger.plan.holds import HOLD_CAUSES, HoldCause
+from ledger.plan.holds import HOLD_CAUSES, Hold, HoldCause
 from ledger.plan.model import CoverageAction
 from ledger.plan.split import may_apply
+from ledger.review.holds import group_by_cause
 
 CAUSES = set(get_args(HoldCause))
 ONLY_DELETES = {"unconfirmed_delete", "incomplete_source", "source_changed", "claimed_elsewhere"}
@@ -52,3 +53,11 @@ def test_cause_ends_when_no_change_can_have_it() -> None:
 @pytest.mark.parametrize("cause", ["source_changed", "ledger_behind"])
 def test_warning_about_the_whole_plan_applies_even_if_only_claims_are_left(cause: HoldCause) -> None:
     assert may_apply(cause, [])
+
+
+def test_holds_of_one_cause_are_reviewed_under_one_label() -> None:
+    reused = Hold(cause="reassigned_ids", reason="a name is reused", kind="LabHost")
+    doubted = Hold(cause="reassigned_ids", reason="the ids have changed")
+    assert [group.label for group in group_by_cause([reused], [])] == ["reused name"]
+    (group,) = group_by_cause([reused, doubted], [])
+    assert (group.label, group.reason) == ("reassigned ids", "a name is reused. The ids have changed")

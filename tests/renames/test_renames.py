@@ -587,7 +587,7 @@ async def test_new_row_waits_for_a_name_whose_approved_rename_is_not_written_yet
     await approve(lab, await lab.plan("a", blocked_chain, config=TRACKED))
     run = await lab.sync("c", {"Host": {"x": {"note": "second"}}})
     assert (await lab.get_state("x")).claimants == ["a"]
-    assert any("'a' wants to rename" in problem.message for problem in run.findings)
+    assert any("'a', has renamed" in problem.message for problem in run.findings)
 
 
 @pytest.mark.slow

@@ -37,7 +37,7 @@ def read_advice(trial: Trial, command: str = "plan") -> str:
     output = " ".join(trial.run(command, "--config-file", "config.yml").split())
     columns = output.partition("now have values are not mapped: ")[2].partition(". Add them")[0]
     assert ("init --update" in output) == bool(columns)
-    return re.sub(r"\([a-z ]+'", "('", columns)
+    return re.sub(r"\([a-z ]+'", "('", columns)  # The words that introduce an example do not matter here.
 
 
 def read_fields(trial: Trial, kind_name: str) -> set[str]:

@@ -312,7 +312,7 @@ class _Delay(NamedTuple):
 _GONE = "is gone from the source"
 _IN_GRACE = _Delay(f"{_GONE}, and is due to be deleted after a waiting period (`prune_after`)", "left_alone")
 _SCHEDULED = _Delay(f"{_GONE}, but only a scheduled sync or a sync with --prune deletes it", "left_alone")
-_BLOCKED = _Delay(f"{_GONE}, but a problem blocks its deletion (see `apply-ledger status`)", "problem")
+_BLOCKED = _Delay(f"{_GONE}, but cannot be deleted yet (`apply-ledger status` says why)", "problem")
 _IN_DOUBT = _Delay("seems to have been renamed in the source, and the rename is waiting for a decision", "held")
 
 

@@ -205,7 +205,7 @@ class _Separator:
             if self._has_other_values(row, node.id):
                 error = PlanningError(
                     f"{row.label} cannot be created yet, because another object in Infrahub has the same name. "
-                    f"Source '{source}' wants to rename or delete the existing object, but has not done so yet.",
+                    f"The name becomes free once another source, '{source}', has renamed or deleted that object.",
                     next_action=f"{advice}, and then sync again. "
                     f"To overwrite the existing object instead, sync with --force-conflicts",
                 )

@@ -307,9 +307,8 @@ def _hold_moves(context: PlanningContext, computed: ComputedPlan, origins: Mappi
         if former_id is None:
             continue
         reason = (
-            f"the source may still describe a replaced {kind}. Its replacement in Infrahub has the same name, and "
-            f"would get the old {kind}'s data. Approve if that data is right for the replacement too. "
-            "Otherwise, correct the source"
+            f"it would give a new {kind} some values of an earlier {kind} that had the same name. "
+            "Approve if the values are right for the new one too. Otherwise, correct the source"
         )
         holds[draft.record] = Hold(cause="reassigned_ids", reason=reason, kind=kind)
         moves[draft.desired.id] = draft.operation.target

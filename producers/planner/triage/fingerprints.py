@@ -63,7 +63,9 @@ def describe_changed_settings(context: PlanningContext) -> str | None:
     if "mapping" in changed:  # A new entry brings its own filters, so naming them too would say nothing.
         changed = [name for name in changed if name != "filters"]
     names = list(dict.fromkeys(changed))
-    return f"some objects disappeared from {format_sources(context.source)} after its {' and '.join(names)} changed"
+    verb = "have" if len(names) > 1 or names == ["filters"] else "has"
+    settings = f"the {' and the '.join(names)} of {format_sources(context.source)}"
+    return f"{settings} {verb} changed, and some objects are missing from that source"
 
 
 def can_hide_kind(context: PlanningContext, kind: str) -> bool:
