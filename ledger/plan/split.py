@@ -98,16 +98,20 @@ def skip_with_dependents(
     if not reasons:
         return content
     sentences = {target: f"this change {reason}" for target, reason in reasons.items()}
-    return skip_changes(content, sentences | _explain_dependents(content, reasons), disposition)
-
-
-def _explain_dependents(content: PlanContent, reasons: Mapping[TargetId, str]) -> dict[TargetId, str]:
-    names = {change.target: name_change(change) for change in content.changes if change.target in reasons}
-    sentences = {}
-    for dependent, prerequisite in find_dependents(content.changes, reasons).items():
-        name = names.get(prerequisite, prerequisite)
+    for dependent, prerequisite, name in list_named_prerequisites(content, reasons):
         sentences[dependent] = f"not synced, because {name} must be changed first. That change {reasons[prerequisite]}"
-    return sentences
+    return skip_changes(content, sentences, disposition)
+
+
+def list_named_prerequisites(
+    content: PlanContent, targets: Collection[TargetId]
+) -> list[tuple[TargetId, TargetId, str]]:
+    """Return each change that depends on one of ``targets``, with that target and the name of its object."""
+    names = {change.target: name_change(change) for change in content.changes if change.target in targets}
+    named = []
+    for dependent, prerequisite in find_dependents(content.changes, targets).items():
+        named.append((dependent, prerequisite, names.get(prerequisite, prerequisite)))
+    return named
 
 
 def name_change(change: Change) -> str:

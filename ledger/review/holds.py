@@ -35,11 +35,9 @@ def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[H
     for cause, keeps_object in dict.fromkeys(map(_get_cause, holds)):
         labels[cause, keeps_object] = label_cause(cause, holds, keeps_object=keeps_object)
 
-    # "It deletes 3 objects" refers to the plan, so it goes before the sentences about a person who kept an object.
-    in_reading_order = sorted(holds, key=lambda hold: bool(hold.kept_by))
     groups = {}
     for label in dict.fromkeys(labels.values()):
-        reason = join_reasons(hold.reason for hold in in_reading_order if labels[_get_cause(hold)] == label)
+        reason = join_reasons(hold.reason for hold in holds if labels[_get_cause(hold)] == label)
         groups[label] = HeldChanges(label, reason, [])
     for change in changes:
         for cause, keeps_object in list_causes(change):
