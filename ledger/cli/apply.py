@@ -507,7 +507,7 @@ def _print_rejection(approval: Approval, *, is_by_name: bool) -> None:
     if approval.remainder:
         stderr.print(
             f"The remaining changes now wait in run {approval.remainder}. "
-            "That run leaves out any change that depends on a rejected one."
+            "That run leaves out any change that depends on a rejected change."
         )
         print_next(f"apply-ledger show {approval.remainder}")
         print_next(f"apply-ledger approve {approval.remainder} --reason TEXT")

@@ -370,14 +370,14 @@ def suggest_decisions(
     if approval.remainder:
         return [f"apply-ledger show {approval.remainder}   (the rest of this plan)"]
     selection = _format_selection(name, destination if approval.request.policy.allow_destination_change else target)
-    role = "; needs an approver" if approval.needs_token else ""
+    role = "  [needs an approver]" if approval.needs_token else ""
     if approval.state == "waiting":
         return [
-            f"apply-ledger approve {selection} --reason TEXT   (to {labels.approve}{role})",
-            f"apply-ledger reject {selection} --reason TEXT   (to {labels.reject}{role})",
+            f"apply-ledger approve {selection} --reason TEXT   (to {labels.approve}){role}",
+            f"apply-ledger reject {selection} --reason TEXT   (to {labels.reject}){role}",
         ]
     if approval.state == "rejected":
-        return [f"apply-ledger approve {selection} --reason TEXT --yes   (to lift the rejection{role})"]
+        return [f"apply-ledger approve {selection} --reason TEXT --yes   (to lift the rejection){role}"]
     return []
 
 

@@ -344,7 +344,8 @@ def _print_pairs(scaffold: Scaffold) -> None:
         if doubt := next((other.doubt for other in scaffold.rejected if other.table.name == pair.table.name), None):
             print_line(f"  {_format_pair(pair)} is new, because {doubt}.")
     print_line(
-        "If a table has the wrong kind, remove the files that init created and run init again with --pair 'TABLE=KIND'."
+        "To sync a table to a different kind, remove the files that init created, "
+        "and run init again with --pair 'TABLE=KIND'."
     )
     print_line("Use --pair 'TABLE=new' to create a new kind for the table, or --pair 'TABLE=none' to skip the table.")
 

@@ -13,7 +13,7 @@ import difflib
 import json
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 MAX_TEXT_LENGTH = 8_000
 """Maximum length of one field of an error, in characters."""
@@ -167,6 +167,12 @@ def format_sources(*names: str) -> str:
 def quote_reason(reason: str) -> str:
     """Quote the reason that a person gave, so that no part of the reason can pass for a message of apply-ledger."""
     return shorten_text(json.dumps(reason, ensure_ascii=False))
+
+
+def join_phrases(phrases: Sequence[str]) -> str:
+    """Join one or more phrases as in "a, b and c"."""
+    *others, last = phrases
+    return f"{', '.join(others)} and {last}" if others else last
 
 
 def join_reasons(reasons: Iterable[str]) -> str:

@@ -126,9 +126,11 @@ def _build_hold(losses: Sequence[_Loss], secrets: SecretFields) -> Hold:
         if len(items) > len(names):
             names.append(f"and {len(items) - len(names):,} more")
         kept = ", ".join(names)
+        choice = f"user '{keeper}' chose to keep in run {run_id}"
         if is_part:
-            kept = f"the object that has {kept}"
-        clauses.append(f"user '{keeper}' earlier chose to keep {kept} (run {run_id})")
+            clauses.append(f"it deletes part of an object that {choice}: {kept}")
+        else:
+            clauses.append(f"it deletes {kept}, which {choice}")
     clauses.append("approving overrides that choice")
     keepers = " and ".join(sorted({keeper for _, keeper, _ in groups}))
     return Hold(cause="approval_rule", reason=join_reasons(clauses), kept_by=shorten_text(keepers, _MAX_KEEPERS_LENGTH))

@@ -37,7 +37,7 @@ from ledger.plan.canonical import (
     derive_operation_id,
     same_bytes,
 )
-from ledger.plan.describe import MAX_NAME_LENGTH, escape_name, format_object, format_values
+from ledger.plan.describe import MAX_NAME_LENGTH, escape_name, format_field_names, format_object, format_values
 from ledger.plan.dispositions import Disposition
 from ledger.plan.errors import build_finding
 from ledger.plan.files import COVERAGE_FILE
@@ -207,6 +207,14 @@ def merge_source_edits(edits_of_fields: Iterable[Sequence[SourceEdit]]) -> list[
     for edits in edits_of_fields:
         merged += [edit for edit in edits if edit not in merged]
     return sorted(merged, key=lambda edit: edit.time)
+
+
+def describe_undone_edits(fields: Sequence[str]) -> str:
+    """Return what a write does to some manual edits, as in "overwrites the manual edit of `mtu`"."""
+    if DELETION in fields:
+        return "recreates an object that was deleted manually in Infrahub"
+    edits = "edit" if len(fields) == 1 else "edits"
+    return f"overwrites the manual {edits} of {format_field_names(fields)}"
 
 
 def describe_source_edits(source: str, edits: Iterable[SourceEdit], field: str | None = None) -> str:

@@ -21,7 +21,7 @@ from ledger.core.secret_names import (
     is_secret_name,
     lists_bgp_communities,
 )
-from ledger.core.text import escape_text, shorten_text
+from ledger.core.text import escape_text, format_count, join_phrases, shorten_text
 
 SENSITIVE = "(sensitive)"
 MAX_VALUE_LENGTH = 120
@@ -35,6 +35,7 @@ MAX_PARTS = 1_000
 
 _MAX_EXACT_LENGTH = 1_000
 _MAX_EXCERPTS_LENGTH = 3_000
+_MAX_FIELD_NAMES = 5
 _MAX_REPR_LENGTH = 80
 _SHORT_ID_LENGTH = 8
 _DEFAULT_NAMESPACE = {"identity": {"name": "default"}, "peer_kind": "IpamNamespace"}
@@ -257,6 +258,14 @@ def format_values(kind: str, field: str, values: Sequence[Any], *, secrets: Secr
     for text, exact in zip(texts, exact_texts, strict=True):
         meanings[text].add(exact)
     return [text if len(meanings[text]) == 1 else exact for text, exact in zip(texts, exact_texts, strict=True)]
+
+
+def format_field_names(names: Sequence[str]) -> str:
+    """Return a phrase such as "`mtu` and `speed`". A long list ends with the number of names that it omits."""
+    phrases = [f"`{escape_name(name)}`" for name in names[:_MAX_FIELD_NAMES]]
+    if omitted := len(names) - len(phrases):
+        phrases.append(format_count(omitted, "more field"))
+    return join_phrases(phrases)
 
 
 def format_fields(kind: str, values: Mapping[str, Any]) -> str:

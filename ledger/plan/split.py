@@ -20,7 +20,15 @@ from ledger.plan.describe import format_object
 from ledger.plan.dispositions import Disposition
 from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.ids import TargetId
-from ledger.plan.model import RemovedObject
+from ledger.plan.model import Action, RemovedObject
+
+_ACTION_WORDS: Mapping[Action | None, tuple[str, str]] = {
+    "create": ("creation", "created"),
+    "update": ("update", "updated"),
+    "delete": ("deletion", "deleted"),
+    None: ("change", "changed"),
+}
+"""The noun and the participle for each action. A change that only affects ownership has no action."""
 
 _Vertex = TypeVar("_Vertex")
 
@@ -97,21 +105,40 @@ def skip_with_dependents(
     """
     if not reasons:
         return content
-    sentences = {target: f"this change {reason}" for target, reason in reasons.items()}
-    for dependent, prerequisite, name in list_named_prerequisites(content, reasons):
-        sentences[dependent] = f"not synced, because {name} must be changed first. That change {reasons[prerequisite]}"
+    sentences = explain_changes(content, reasons) | explain_dependents(content, reasons)
     return skip_changes(content, sentences, disposition)
 
 
-def list_named_prerequisites(
-    content: PlanContent, targets: Collection[TargetId]
-) -> list[tuple[TargetId, TargetId, str]]:
-    """Return each change that depends on one of ``targets``, with that target and the name of its object."""
-    names = {change.target: name_change(change) for change in content.changes if change.target in targets}
-    named = []
-    for dependent, prerequisite in find_dependents(content.changes, targets).items():
-        named.append((dependent, prerequisite, names.get(prerequisite, prerequisite)))
-    return named
+def explain_changes(content: PlanContent, predicates: Mapping[TargetId, str]) -> dict[TargetId, str]:
+    """Return a sentence for each change that has a predicate, such as "its creation waits to be merged".
+
+    The sentence names no fields, because a predicate can be about an earlier request that had other fields.
+    """
+    sentences = {}
+    for change in content.changes:
+        if change.target in predicates:
+            noun, _ = _ACTION_WORDS[change.action]
+            subject = f"its {noun}" if change.action else "this change"
+            sentences[change.target] = f"{subject} {predicates[change.target]}"
+    return sentences
+
+
+def explain_dependents(content: PlanContent, predicates: Mapping[TargetId, str]) -> dict[TargetId, str]:
+    """Return a reason for each change that depends on a change with a predicate.
+
+    An example is "it cannot be created until DcimCable 'C-1' is deleted. That deletion waits to be merged".
+    """
+    changes = {change.target: change for change in content.changes}
+    sentences = {}
+    for dependent, target in find_dependents(content.changes, predicates).items():
+        prerequisite = changes.get(target)
+        name = name_change(prerequisite) if prerequisite else target
+        noun, participle = _ACTION_WORDS[prerequisite.action if prerequisite else None]
+        _, own_participle = _ACTION_WORDS[changes[dependent].action]
+        sentences[dependent] = (
+            f"it cannot be {own_participle} until {name} is {participle}. That {noun} {predicates[target]}"
+        )
+    return sentences
 
 
 def name_change(change: Change) -> str:
@@ -130,7 +157,7 @@ def skip_changes(content: PlanContent, reasons: Mapping[TargetId, str], disposit
         elif change.line is not None:
             reason = reasons[change.target]
             if change.remaining_difference is not None:  # Unlike the notes about the write, this is still true.
-                reason = f"{reason}. Unrelated to that change: {change.remaining_difference}"
+                reason = f"{reason}. Separately, {change.remaining_difference}"
             lines.append(_mark_skipped(change.line, reason, disposition))
     return content.select(drop_unwritten_links(content, kept), lines)
 

@@ -279,7 +279,8 @@ def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[
     names = dict(zip(peers, format_values(kind, field, list(peers.values())), strict=True))
     removed = sorted(f"- {names[key]}" for key in before.keys() - after.keys())
     added = sorted(f"+ {names[key]}" for key in after.keys() - before.keys())
-    line = f"{format_count(len(before), 'link')} → {format_count(len(after), 'link')}"
+    counts = {"added": len(added), "removed": len(removed), "kept": len(before) - len(removed)}
+    line = ", ".join(f"{count:,} {outcome}" for outcome, count in counts.items() if count)
     return ChangeText(line, _limit_lines(removed + added))
 
 

@@ -19,13 +19,18 @@ class HeldChanges(NamedTuple):
 
     Attributes:
         label: Such as "source changed".
-        reason: A clause that completes "They wait, because ...".
+        holds: The holds that have this label.
         changes: The held changes. Empty if the plan does not identify them, as when the writer added the hold.
     """
 
     label: str
-    reason: str
+    holds: list[Hold]
     changes: list[Resource]
+
+    @property
+    def reason(self) -> str:
+        """A clause that completes "They wait, because ..."."""
+        return join_reasons(hold.reason for hold in self.holds)
 
 
 def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[HeldChanges]:
@@ -37,8 +42,8 @@ def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[H
 
     groups = {}
     for label in dict.fromkeys(labels.values()):
-        reason = join_reasons(hold.reason for hold in holds if labels[_get_cause(hold)] == label)
-        groups[label] = HeldChanges(label, reason, [])
+        labelled = [hold for hold in holds if labels[_get_cause(hold)] == label]
+        groups[label] = HeldChanges(label, labelled, [])
     for change in changes:
         for cause, keeps_object in list_causes(change):
             if own_holds := select_holds(holds, cause, keeps_object=keeps_object):

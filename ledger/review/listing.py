@@ -183,9 +183,10 @@ class ChangeList:
     def summarise_holds(self, holds: Sequence[Hold]) -> list[HoldSummary]:
         """Return a summary of the affected changes for each cause of the plan's holds."""
         summaries = []
-        for label, reason, changes in group_by_cause(holds, self._resources if holds else ()):
+        for group in group_by_cause(holds, self._resources if holds else ()):
+            changes = group.changes
             examples = [format_object(change.kind, change.identity) for change in changes[:_MAX_HELD_EXAMPLES]]
-            summaries.append(HoldSummary(label=label, reason=reason, count=len(changes), examples=examples))
+            summaries.append(HoldSummary(label=group.label, reason=group.reason, count=len(changes), examples=examples))
         return summaries
 
     def filter(

@@ -11,18 +11,25 @@ import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
-from typing import Any, Literal
+from typing import Any, Literal, NamedTuple
 
 from rich.text import Text
 
-from ledger.core.text import escape_text, shorten_text, split_sentences
+from ledger.core.text import escape_text, join_reasons, shorten_text, split_sentences
 from ledger.lifecycle.approvals import Approval
-from ledger.plan.coverage import COVERAGE_ACTIONS, ConflictStatus, CoverageLine, describe_source_edits
+from ledger.plan.coverage import (
+    COVERAGE_ACTIONS,
+    ConflictStatus,
+    CoverageLine,
+    describe_source_edits,
+    describe_undone_edits,
+)
 from ledger.plan.derived import DERIVED_KINDS
 from ledger.plan.describe import (
     MAX_PARTS,
     escape_name,
     format_field,
+    format_field_names,
     format_fields,
     format_name,
     format_object,
@@ -536,26 +543,55 @@ def print_holds(
         printer.add_line(Text(f"!! {ledger.outdated}", style="yellow"), 2)
     for line in _describe_request(approval, ledger.successor) if approval else ():
         printer.add_line(Text(shorten_text(line, _MAX_HOLD_TEXT_LENGTH)), 2)
-    for heading, changes in _group_by_cause(saved, holds, resources):
-        for text in heading:
+    for section in _list_hold_sections(saved, holds, resources):
+        changes = section.changes
+        for text in section.heading:
             printer.add_line(text, 2)
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
-            printer.add_line(_format_held_change(change, ledger), 4)
+            printer.add_line(_format_held_change(change, section.holds, ledger), 4)
         if len(changes) > len(visible):
             printer.add_line(Text(f"… {len(changes) - len(visible):,} more; --detail lists all"), 4)
+        if changes and section.has_losses:
+            printer.add_line(Text("(More objects are listed below.)"), 4)
     _print_held_losses(printer, saved, ledger, detail=detail)
     printer.add_blank()
 
 
-def _format_held_change(change: Resource, ledger: ReviewContext) -> Text:
-    text = _format_with_cascade(change)
-    if previous_key := get_previous_key(change):
+def _format_held_change(change: Resource, holds: Sequence[Hold], ledger: ReviewContext) -> Text:
+    previous_key = get_previous_key(change)
+    if previous_key:
         old_name = format_object(change.kind, change.identity | previous_key)
-        text.append(f"  previously {old_name}", style="italic")
+        new_name = format_object(change.kind, change.identity)
+        text = Text.assemble((f"{SIGNS['update']} {old_name} becomes {new_name}", STYLES["update"]))
+    else:
+        text = _format_with_cascade(change)
+    if effect := _describe_held_write(change, holds):
+        text.append(f"  (also {effect})" if previous_key else f"  ({effect})", style="italic")
     if change.target in ledger.rejected:
         text.append("  rejected", style="bold")
     return text
+
+
+def _describe_held_write(change: Resource, holds: Sequence[Hold]) -> str:
+    """Say what a write does to its fields, if that explains some holds. A changed key shows as a rename instead."""
+    if change.line is not None and any(hold.cause == "manual_edit" for hold in holds):
+        edits = [name for name in change.line.undone_edits if name not in change.identity]
+        if edits:
+            return describe_undone_edits(edits)
+    if change.action != "update" or not holds:
+        return ""
+
+    fields = [item for item in get_field_changes(change) if item.field not in change.identity]
+    lost_fields = {(hold.kind, hold.field) for hold in holds if hold.field}
+    # If the source only stops supplying the lost field, the other fields would be mistaken for the loss.
+    is_unrelated = lost_fields and lost_fields.isdisjoint((change.kind, item.field) for item in fields)
+    if not fields or is_unrelated:
+        return ""
+    description = f"changes {format_field_names([item.field for item in fields])}"
+    if len(fields) == 1:
+        description += f": {format_change(change, fields[0]).line}"
+    return description
 
 
 def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:
@@ -613,30 +649,47 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
         yield f"The other changes moved to run {escape_name(approval.remainder)}."
 
 
-def _group_by_cause(
-    saved: SavedPlan, holds: Sequence[Hold], resources: Sequence[Resource]
-) -> Iterator[tuple[list[Text], list[Resource]]]:
-    """Yield a heading and the changes for each cause, and finally for the dependents of those changes."""
+class _HoldSection(NamedTuple):
+    """A heading, its changes and holds, and whether the held losses list further objects for these holds."""
+
+    heading: list[Text]
+    changes: list[Resource]
+    holds: Sequence[Hold] = ()
+    has_losses: bool = False
+
+
+def _list_hold_sections(saved: SavedPlan, holds: Sequence[Hold], resources: Sequence[Resource]) -> list[_HoldSection]:
+    """Return a section for each cause, and finally one for the dependents of the changes in those sections."""
     writes = [resource for resource in resources if resource.target is not None and not resource.cascade]
     writes.sort(key=lambda write: split_numbers(format_object(write.kind, write.identity)))
     changes = [*sort_deletes(resources), *writes]
-    for label, reason, held in group_by_cause(holds, changes):
-        is_rule = needs_approver(hold for hold in holds if hold.label == label)
+    losses = group_by_cause(holds, add_held_losses([], saved.claims or ()))
+
+    sections = []
+    for group, lost in zip(group_by_cause(holds, changes), losses, strict=True):
+        is_rule = needs_approver(group.holds)
         verdict = "Approval is required for this plan" if is_rule else "A safety check has flagged this plan"
-        message = shorten_text(f"{verdict}, because {reason}.", _MAX_HOLD_TEXT_LENGTH)
-        # Changes that are not listed here are either losses, which follow, or of a kind that is not shown.
-        if not held and not _names_changes(saved, holds, label):
+        if len(group.holds) == 1:
+            message = f"{verdict}, because {group.reason}"
+        else:
+            message = join_reasons([f"{verdict}, for the following reasons", group.reason])
+        message = shorten_text(f"{message}.", _MAX_HOLD_TEXT_LENGTH)
+        if not group.changes and not lost.changes and not _has_changes(saved, holds, group.label):
             message += " Approving or rejecting applies to the whole plan."
         headline, *details = split_sentences(message)
-        heading = [Text.assemble((headline, "bold"), (f"  [{label}]", "dim"))]
+        heading = [Text.assemble((headline, "bold"), (f"  [{group.label}]", "dim"))]
         # A plan gives its own reasons. The dot keeps a forged one from passing for a line such as "Approved by ...".
         heading += [Text(f"  · {detail}") for detail in details]
-        yield heading, held
+        sections.append(_HoldSection(heading, group.changes, group.holds, bool(lost.changes)))
+
     dependents = [change for change in changes if change.hold is None]
     if 0 < len(dependents) < len(changes):  # If no change names a cause, the plan waits as a whole.
-        yield [Text("These changes are included, because they depend on the changes above:", style="bold")], dependents
+        heading = [Text("These changes are included, because they depend on the changes above:", style="bold")]
+        sections.append(_HoldSection(heading, dependents))
+    return sections
 
 
-def _names_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:
-    changes = add_held_losses(saved.resources(unchanged=False), saved.claims or ())
-    return any(group.changes for group in group_by_cause(holds, changes) if group.label == label)
+def _has_changes(saved: SavedPlan, holds: Sequence[Hold], label: str) -> bool:
+    """Return whether a label has any change in the plan. A review of one kind may not show that change."""
+    groups = group_by_cause(holds, saved.resources(unchanged=False))
+    return any(group.changes for group in groups if group.label == label)

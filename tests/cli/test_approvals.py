@@ -69,7 +69,7 @@ def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     assert cli.read(0, "reject", waiting, "--reason", "in use", **approver)["state"] == "rejected"
     idle = cli.expect(0, *SYNC, *PRUNE)
     assert "Nothing to apply: 2 unchanged, 1 left alone" in idle
-    assert "delete was rejected by" in cli.expect(0, *idle.partition("next: apply-ledger ")[2].split())
+    assert "deletion was rejected by" in cli.expect(0, *idle.partition("next: apply-ledger ")[2].split())
     assert "--yes" in cli.expect(64, "approve", waiting, "--reason", "retired", **approver)
     assert cli.read(0, "approve", waiting, "--reason", "retired", "--yes", **approver)["state"] == "lifted"
     run = cli.sync(*PRUNE, code=7)["run"]["run_id"]

@@ -23,8 +23,8 @@ def test_plan_names_each_change_that_it_does_not_apply(cli: CommandLine) -> None
     twins = [{"id": text, "name": "y", "description": text} for text in ("one", "another")]
     cli.source(*make_tags("abcde"), {"id": "new", "name": "z"}, *twins)
     output = cli.expect(7, *SYNC, "--prune", "--continue-on-error")
-    assert f"Waiting (1)\n  ! BuiltinTag 'g': this change already waits for a decision in run {waiting}" in output
-    assert "Rejected (3)\n  ! BuiltinTag 'h': this delete was rejected by" in output
+    assert f"Waiting (1)\n  ! BuiltinTag 'g': its deletion already waits for a decision in run {waiting}" in output
+    assert "Rejected (3)\n  ! BuiltinTag 'h': its deletion was rejected by" in output
     assert "1 to create, 1 other change waiting, 3 rejected, 2 with a problem, 5 unchanged." in output
 
 

@@ -148,7 +148,10 @@ def test_entry_gives_the_branch_and_continues_past_invalid_rows(cli: CommandLine
 
     output = cli.expect(0, *SYNC)
 
-    assert f"Using the settings of sync 'tags': {cli.sandbox.url} [{staging}], with --continue-on-error." in output
+    assert (
+        f"Using the settings of sync 'tags': it writes to {cli.sandbox.url} [{staging}], with --continue-on-error."
+        in output
+    )
     assert (cli.mutations(), cli.sandbox.store.count("BuiltinTag", branch=staging)) == (0, 1)
 
 

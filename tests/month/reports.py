@@ -302,7 +302,8 @@ def _counts_without_naming(problem: Problem, line: CoverageLine) -> bool:
     reason = line.reason or ""
     if problem.count > len(problem.examples) and problem.key in _list_own_causes(line):
         return True
-    if problem.held_back and any(f"the problem with {name} " in reason for name in problem.examples):
+    is_blocked = problem.held_back and "is blocked by a problem" in reason
+    if is_blocked and any(f" until {name} is " in reason for name in problem.examples):
         return True
     if problem.unlinked and "a link is not set" in reason:
         return any(f":{kind}:" in problem.key for kind in (line.kind, *_LINKED_KINDS.get(line.kind, ())))

@@ -82,7 +82,7 @@ async def test_many_dropped_objects_are_counted_and_parents_are_named_first(lab:
     for source in ("netbox", "cmdb", "noc"):
         await lab.sync(source, shared)
     (warning,) = (await lab.plan("netbox", {"Host": {"b": {}}, "Port": {"p": {"host": "b"}}})).warnings
-    assert "5 objects that source 'netbox' no longer has. LabHost 'z' stays" in warning
+    assert "5 objects, although source 'netbox' no longer has them. LabHost 'z' stays" in warning
     assert "LabPort 'z / eth1' stays, because sources 'cmdb' and 'noc' still have it" in warning
     assert "2 more" in warning
     assert "eth2" not in warning

@@ -82,10 +82,10 @@ def test_held_change_takes_its_dependents_along_and_records_its_causes() -> None
 def test_dependent_of_a_change_that_is_left_out_says_why() -> None:
     rest = skip_with_dependents(PLAN, {RED.target: "has failed"}, "problem")
     assert rest.targets == {GREY_NODE}
-    assert "BuiltinTag 'red' must be changed first. That change has failed" in str(list_skipped(rest)["blue"])
+    assert "BuiltinTag 'red' is created. That creation has failed" in str(list_skipped(rest)["blue"])
 
 
 def test_recorded_delete_stays_with_its_line_when_its_release_is_held_or_left_out() -> None:
-    for part in [*split_plan(PLAN, {GREY_NODE}), skip_with_dependents(PLAN, {GREY_NODE: "it is proposed"}, "held")]:
+    for part in [*split_plan(PLAN, {GREY_NODE}), skip_with_dependents(PLAN, {GREY_NODE: "is proposed"}, "held")]:
         records = build_records(part)
         assert compare_coverage(records.coverage, records.operations) == []

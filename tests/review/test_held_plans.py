@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
+
+import pytest
 
 from ledger.plan import read_saved_plan
 from ledger.plan.holds import Hold, select_holds
@@ -11,7 +14,7 @@ from ledger.plan.write import write_plan_artifact
 from ledger.review.listing import ChangeList
 from ledger.review.render import render_markdown
 from tests.support.plans.committed import CREATED_AT, cover
-from tests.support.plans.operations import create
+from tests.support.plans.operations import create, update
 
 
 def test_review_tells_held_changes_from_their_dependents(tmp_path: Path) -> None:
@@ -55,6 +58,43 @@ def test_each_cause_names_its_changes_although_a_rule_holds_them_all(tmp_path: P
     examples = [summary.examples for summary in listing.summarise_holds(holds)]
     assert examples == [["LabHost 'sw1'", "LabHost 'sw2'"], ["LabHost 'sw2'"], []]
     assert [item.identity for item in listing.filter("similar key", None, None)] == [{"name": "sw2"}]
+
+
+@pytest.mark.parametrize(
+    ("values", "edited", "shown"),
+    [
+        ({"mtu": (1500, 9000)}, [], "'sw2' (changes `mtu`: 1500 → 9000)"),
+        ({"snmp_community": ("old-secret", "new-secret")}, [], "(changes `snmp_community`: (sensitive))"),
+        ({"mtu": (1500, 9000), "note": ("a", "b")}, [], "(changes `mtu` and `note`)"),
+        ({"mtu": (1500, 9000), "note": ("a", "b")}, ["note"], "(overwrites the manual edit of `note`)"),
+        ({"name": ("sw1", "sw2"), "mtu": (1500, 9000)}, ["name"], "'sw1' becomes LabHost 'sw2' (also changes `mtu`"),
+    ],
+)
+def test_waiting_update_names_the_fields_that_matter(
+    tmp_path: Path, values: dict[str, tuple[Any, Any]], edited: list[str], shown: str
+) -> None:
+    payload = {"name": "sw2"} | {name: new for name, (_, new) in values.items()}
+    operations = [update("LabHost", {"name": "sw2"}, payload, destination_id="node-1")]
+    (line,) = cover(operations, {"node-1": values})
+    coverage = [line.model_copy(update={"hold": "manual_edit", "undone_edits": edited})]
+    holds = [Hold(cause="manual_edit", reason="it undoes an edit")]
+    header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
+    write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
+
+    review = " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    assert shown in review.partition("[manual edit]")[2]
+    assert "-secret" not in review
+
+
+def test_several_reasons_for_one_cause_are_listed_alike(tmp_path: Path) -> None:
+    operations = [create("LabHost", {"name": "sw1"}, {"name": "sw1"})]
+    coverage = [line.model_copy(update={"hold": "approval_rule"}) for line in cover(operations, {})]
+    holds = [Hold(cause="approval_rule", reason=reason) for reason in ("it is large", "it is risky")]
+    header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
+    write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
+
+    review = " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    assert "· It is large. · It is risky. + LabHost 'sw1'" in review
 
 
 def test_change_is_explained_by_the_loss_that_it_has_a_part_in() -> None:

@@ -84,7 +84,7 @@ def test_detail_shows_every_resource_and_change(run_dir: Path) -> None:
         'description: "" → null',
         "site: LocationSite 'dc0' → LocationSite 'dc1'",
         "comments: differs (3 lines)",
-        "asns: 2 links → 0 links",
+        "asns: 2 removed",
         "- IpamASN '1'",
         'description: "Production"',
         "from mapping entry 12 (dcim.devices) where name is_not_empty, through jsonl → infrahub",

@@ -333,7 +333,7 @@ async def add_defaults(
         else:
             note = " Add --prune to delete objects as the scheduled sync does."
     defaults = f", with {' '.join(added)}" if added else ""
-    context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}{defaults}.{note}")
+    context.reporter.info(f"Using the settings of sync '{entry.name}': it writes to {binding}{defaults}.{note}")
     return options, deliver
 
 
@@ -355,6 +355,6 @@ def choose_delivery(context: Context, commit: PlanCommit) -> Delivery:
     for entry in _find_entries(settings, commit.source, path, binding.url, branch=binding.branch):
         if _get_delivery(settings, entry, binding.branch) == "direct":
             continue
-        context.reporter.info(f"Using the settings of sync '{entry.name}': {binding}, with --propose.")
+        context.reporter.info(f"Using the settings of sync '{entry.name}': it writes to {binding}, with --propose.")
         return "proposed_change"
     return "direct"

@@ -239,7 +239,7 @@ def _build_duplicate_error(
         found += f" and {unlisted} more"
         locations += f" and {unlisted} more"
     return DestinationIdentityCollisionError(
-        f"{row.label} has the same key as {locations}.",
+        f"{row.label} has the same key ({', '.join(sorted(row.ref.identity))}) as {locations}.",
         checked=f"the key of {_describe_spelling(row, respelled)}",
         expected="a key that no other row has",
         found=found,

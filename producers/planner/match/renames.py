@@ -36,7 +36,8 @@ MIN_MASS_RENAMES = 10
 """The minimum number of renames at which renaming most objects of a kind is held, even if all keys are new."""
 
 _DOUBT_ADVICE = (
-    "The source might have reused its ids for different objects. Approve only if the objects were really renamed"
+    "The sync recognises objects by their ids in the source, but the source might have reused those ids. "
+    "Approve only if the objects were really renamed"
 )
 
 
@@ -205,7 +206,7 @@ def _hold_reassigned_ids(
         elif _is_in_chain(matches, rename):
             sign = f"some {kind} objects would take each other's names"
         elif rename.node.id in missed and _has_new_key(context, rename):
-            sign = "an id that had disappeared from the source is back, with a different name"
+            sign = "the id of a row that had disappeared is back in the source, with a different name"
         elif rename.node.id in undecided:
             sign = f"an earlier sync already doubted the renames of these {kind} objects"
         else:

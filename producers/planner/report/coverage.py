@@ -18,7 +18,6 @@ from ledger.plan.canonical import canonical_value
 from ledger.plan.changes import PlanContent
 from ledger.plan.coverage import (
     AFTER_RELEASE,
-    DELETION,
     CoverageLine,
     Difference,
     FieldConflict,
@@ -26,6 +25,7 @@ from ledger.plan.coverage import (
     MappingEntry,
     Providers,
     UnchangedLine,
+    describe_undone_edits,
 )
 from ledger.plan.dispositions import Disposition, select_most_urgent
 from ledger.plan.ids import NodeId
@@ -90,14 +90,6 @@ def record_remaining_differences(computed: ComputedPlan, content: PlanContent) -
             remaining = change.line.reason
         changes.append(replace(change, remaining_difference=remaining) if remaining else change)
     return replace(content, changes=changes)
-
-
-def _describe_undone_edits(fields: Sequence[str]) -> str:
-    if DELETION in fields:
-        return "this change recreates an object that was deleted manually in Infrahub"
-    edits = "edit" if len(fields) == 1 else "edits"
-    names = " and ".join(f"`{name}`" for name in fields)
-    return f"this change overwrites the manual {edits} of {names}"
 
 
 def _explain_remaining_difference(item: DesiredObject, problems: Problems) -> str | None:
@@ -218,7 +210,7 @@ class _LineBuilder:
         """Return the line of a create or an update. It shows the final values, also if a step writes them."""
         update_fields = {} if draft.node is None else self._describe_update(draft, draft.node)
         undone_edits = sorted(undone)
-        notes = [_describe_undone_edits(undone_edits)] if undone_edits else []
+        notes = [f"this change {describe_undone_edits(undone_edits)}"] if undone_edits else []
         if remaining := _explain_remaining_difference(draft.desired, self._problems):
             notes.append(remaining)
         return self._build_line(

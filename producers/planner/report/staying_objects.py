@@ -132,7 +132,8 @@ def _describe_other_users(context: PlanningContext, node: NodeRecord) -> str:
 def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
     ordered = sorted(explanations, key=_rank_as_example)
     objects = format_count(len(ordered), "object")
-    sentences = [f"This sync does not delete {objects} that {format_sources(source)} no longer has."]
+    pronoun = "it" if len(ordered) == 1 else "them"
+    sentences = [f"Infrahub keeps {objects}, although {format_sources(source)} no longer has {pronoun}."]
     for item in ordered[:MAX_EXAMPLES]:
         sentences.append(f"{item.node.short_label} stays, because {item.reason}.")
     if len(ordered) > MAX_EXAMPLES:

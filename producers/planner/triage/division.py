@@ -31,7 +31,7 @@ from ledger.plan.grace import GraceSummary, summarise_grace
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import Omissions, Problem
-from ledger.plan.split import find_dependents, find_held, list_named_prerequisites, skip_changes, skip_with_dependents
+from ledger.plan.split import explain_dependents, find_dependents, find_held, skip_changes, skip_with_dependents
 from producers.errors import PlanningError
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.report.coverage import record_remaining_differences
@@ -393,6 +393,5 @@ def _skip_as_problems(content: PlanContent, occurrences: Mapping[TargetId, Occur
         else:
             changes.append(change)
     reasons = {target: occurrence.finding.message for target, occurrence in occurrences.items()}
-    for dependent, _, name in list_named_prerequisites(content, occurrences):
-        reasons[dependent] = f"this change is blocked until the problem with {name} is fixed"
+    reasons |= explain_dependents(content, dict.fromkeys(occurrences, "is blocked by a problem"))
     return skip_changes(replace(content, changes=changes), reasons, "problem")

@@ -48,7 +48,7 @@ def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tup
 
 def build_repair_hold(destination_change: str) -> Hold:
     """Return the hold on a repair, given a clause that says how Infrahub or the ledger was replaced or restored."""
-    advice = "Check the changes, and approve them to bring Infrahub back in line with the source"
+    advice = "This plan brings Infrahub back in line with the source. Check its changes before you approve"
     return Hold(cause="destination_changed", reason=f"{destination_change}. {advice}")
 
 

@@ -177,7 +177,7 @@ def _skip_overtaking_deletes(content: PlanContent, queued: Set[TargetId]) -> dic
     reasons = {}
     for delete in content.deletes:
         if not queued.isdisjoint(collect_removed([delete])):
-            reasons[delete.target] = "would delete an object whose earlier change must be merged first"
+            reasons[delete.target] = "includes an object whose earlier change must be merged first"
     return reasons
 
 

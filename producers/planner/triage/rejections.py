@@ -22,7 +22,7 @@ from ledger.lifecycle.held_changes import HeldChange, HeldItem
 from ledger.plan.changes import PlanContent
 from ledger.plan.derived import omit_derived
 from ledger.plan.ids import TargetId
-from ledger.plan.split import find_dependents, name_change, skip_changes
+from ledger.plan.split import explain_changes, find_dependents, name_change, skip_changes
 from producers.planner.triage.earlier_changes import EarlierChanges, iter_rejected_repeats
 from producers.planner.triage.wanted import WantedPlan
 
@@ -98,9 +98,8 @@ def find_rejections(wanted: WantedPlan, earlier: EarlierChanges) -> Rejections:
 def _explain_rejections(content: PlanContent, approvals: Mapping[TargetId, Approval]) -> dict[TargetId, str]:
     """Return why each rejected change is skipped, and why each of their dependents is."""
     changes = {change.target: change for change in content.changes}
-    reasons = {}
-    for target, approval in approvals.items():
-        reasons[target] = f"this {changes[target].action or 'change'} was {approval.describe_rejection()}"
+    predicates = {target: f"was {approval.describe_rejection()}" for target, approval in approvals.items()}
+    reasons = explain_changes(content, predicates)
     for dependent, target in find_dependents(content.changes, approvals).items():
         rejection, run_id = approvals[target].rejection, approvals[target].run_id
         person = rejection.principal.name if rejection else "somebody"

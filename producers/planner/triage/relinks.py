@@ -18,10 +18,10 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Mapping, Sequence, Set
 
-from ledger.core.text import format_count
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.coverage import CoverageLine, Difference
+from ledger.plan.describe import format_field_names
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.split import find_dependents, skip_with_dependents
@@ -149,11 +149,9 @@ def _build_repair(
     differences = {}
     for name in missing:
         differences[name] = Difference(observed=line.differences[name].observed, desired=operation.field_values[name])
-    fields = " and ".join(f"`{name}`" for name in missing)
-    links = format_count(sum(map(len, missing.values())), "link")
     narrowed = {
         "tier": operation.tier,
-        "reason": f"this change puts back {links} that a failed run had removed from {fields}",
+        "reason": f"this change repairs {format_field_names(list(missing))}, which a failed run had left incomplete",
         "differences": differences,
         "peer_ids": {name: ids for name, ids in line.peer_ids.items() if name in missing},
         "protected": {name: owners for name, owners in line.protected.items() if name in missing},

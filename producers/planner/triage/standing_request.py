@@ -39,7 +39,7 @@ from ledger.lifecycle.held_changes import HeldChange, HeldClaim, HeldItem
 from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import TargetId
-from ledger.plan.split import find_dependents, find_held, skip_changes
+from ledger.plan.split import explain_changes, find_dependents, find_held, skip_changes
 from producers.planner.triage.wanted import WantedPlan
 
 
@@ -65,9 +65,9 @@ class StandingRequest:
 
     def skip_waiting(self, content: PlanContent) -> PlanContent:
         """Return a plan that skips the requested and the postponed changes."""
-        reasons = dict.fromkeys(self.requested, f"this change already waits for a decision in run {self.run_id}")
-        reasons |= dict.fromkeys(self.postponed, f"this change waits until run {self.run_id} is approved or rejected")
-        return skip_changes(content, reasons, "held")
+        reasons = dict.fromkeys(self.requested, f"already waits for a decision in run {self.run_id}")
+        reasons |= dict.fromkeys(self.postponed, f"waits until run {self.run_id} is approved or rejected")
+        return skip_changes(content, explain_changes(content, reasons), "held")
 
 
 def find_standing_request(wanted: WantedPlan, content: PlanContent) -> StandingRequest | None:

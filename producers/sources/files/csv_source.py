@@ -187,7 +187,7 @@ class _CsvFile:
                     yield Line(reader.line_num, cells, sheet_row)
         except csv.Error as exc:
             # An unclosed quote is noticed much later, so name the line in which its row starts.
-            advice = "check that each quotation mark from this line on is closed, or set the source's delimiter"
+            advice = "look for an unclosed quotation mark in this line or a later one, or set the source's delimiter"
             raise build_file_error(f"{self._name} line {lines_read + 1}", str(exc), advice) from exc
 
     def _build_error(self, number: int, problem: str) -> SourceUnreadableError:
