@@ -484,7 +484,7 @@ def _print_adding(result: InitResult, options: InitOptions) -> None:
     if not examples:
         print_line(f"To map another column, run `{shlex.join(command)}` with --add COLUMN=FIELD.")
     else:
-        print_line("To map another column, use --add COLUMN. To map it to an existing field, use --add COLUMN=FIELD:")
+        print_line("To map another column, use --add COLUMN, or --add COLUMN=FIELD to choose the field. For example:")
         print_line(f"  {shlex.join([*command, '--add', examples[0]])}", no_wrap=True)
 
 

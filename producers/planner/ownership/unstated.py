@@ -334,6 +334,6 @@ def warn_about_unstated_values(
     for ref, names in objects[:MAX_EXAMPLES]:
         sentences.append(f"{format_object(ref.kind, ref.identity)} keeps its current {' and '.join(names)}.")
     if len(objects) > MAX_EXAMPLES:
-        sentences.append(f"The list omits {format_count(len(objects) - MAX_EXAMPLES, 'more object')}.")
+        sentences.append(f"This message leaves out {format_count(len(objects) - MAX_EXAMPLES, 'more object')}.")
     sentences.append("If a value is obsolete, clear it in Infrahub.")
     return [" ".join(sentences)]

@@ -137,7 +137,7 @@ def _format_warning(source: str, explanations: Sequence[_Explanation]) -> str:
     for item in ordered[:MAX_EXAMPLES]:
         sentences.append(f"{item.node.short_label} stays, because {item.reason}.")
     if len(ordered) > MAX_EXAMPLES:
-        sentences.append(f"The list omits {format_count(len(ordered) - MAX_EXAMPLES, 'more object')}.")
+        sentences.append(f"This message leaves out {format_count(len(ordered) - MAX_EXAMPLES, 'more object')}.")
     sentences.append(ordered[0].remedy)
     return " ".join(sentences).rstrip()
 
