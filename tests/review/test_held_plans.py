@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.plan import read_saved_plan
+from ledger.plan.claims import Claim, ClaimChange, HeldLoss
 from ledger.plan.holds import Hold, select_holds
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.write import write_plan_artifact
@@ -84,6 +85,28 @@ def test_waiting_update_names_the_fields_that_matter(
     review = " ".join(render_markdown(read_saved_plan(tmp_path)).split())
     assert shown in review.partition("[manual edit]")[2]
     assert "-secret" not in review
+
+
+@pytest.mark.parametrize(
+    ("fields", "shown"), [(["mtu", "serial"], "'sw1' (changes `mtu` and `serial`) (More"), (["mtu"], "'sw1' (More")]
+)
+def test_loss_of_values_names_the_fields_of_an_update_only_if_it_clears_the_lost_field(
+    tmp_path: Path, fields: list[str], shown: str
+) -> None:
+    payload = {"name": "sw1"} | dict.fromkeys(fields)
+    operations = [update("LabHost", {"name": "sw1"}, payload, destination_id="node-1")]
+    (line,) = cover(operations, {"node-1": dict.fromkeys(fields, ("old", None))})
+    coverage = [line.model_copy(update={"hold": "mass_delete"})]
+    loss = HeldLoss(identity={"name": "sw2"}, fields=["serial"])
+    claims = [ClaimChange.model_validate({"node": "node-2", "kind": "LabHost", "claim": Claim(), "loss": loss})]
+    holds = [Hold(cause="mass_delete", reason="serials are lost", kind="LabHost", field="serial")]
+    header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
+    write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage, claims=claims)
+
+    review = " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    held_section = review.partition("[values lost]")[2]
+    assert shown in held_section
+    assert "LabHost 'sw2': serial" in held_section
 
 
 def test_several_reasons_for_one_cause_are_listed_alike(tmp_path: Path) -> None:
