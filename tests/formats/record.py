@@ -317,6 +317,31 @@ def retire_device_with_kept_port(cli: CommandLine) -> None:
     cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "retired with its port")
 
 
+def keep_named_objects(cli: CommandLine) -> None:
+    """Keep a device and a tag by name. The plan's ``part_of`` and ``refers_to`` also keep a port and a parent."""
+
+    def sync(code: int, names: str) -> None:
+        tables: dict[str, list[dict[str, object]]] = {"devices": [], "dcim.interfaces": [], "rooms": []}
+        for name in names:
+            tables["devices"].append({"id": name, "name": f"stack-{name}"})
+            tables["dcim.interfaces"].append({"id": name, "name": f"stacking-{name}", "device": {"id": name}})
+            tables["rooms"].append({"id": f"floor-{name}", "name": f"floor-{name}", "parent": None})
+            tables["rooms"].append({"id": f"room-{name}", "name": f"room-{name}", "parent": f"floor-{name}"})
+        mapping = [
+            entry("LabDevice", "devices", ["name"], mapped("name")),
+            _PORT_ENTRY,
+            entry("LabTag", "rooms", ["name"], mapped("name"), mapped("parent", reference="LabTag")),
+        ]
+        write_config(cli.folder, tables, mapping, name="stacks", destination=_DESTINATION)
+        cli.expect(code, "sync", "--config-file", "stacks.yml", "--prune", "--yes")
+
+    sync(ExitCode.DONE, "abcdef")
+    sync(ExitCode.APPROVAL_MISSING, "cdef")
+    names = ("--only", "stack-a", "--only", "room-a")
+    cli.expect(ExitCode.DONE, "reject", find_waiting_run(cli), *names, "--reason", "still stacked")
+    cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "the other stack is retired")
+
+
 def keep_device_during_swap(cli: CommandLine) -> None:
     """Swap two names and drop a row. The request has ``spares_renames``, so the swap outlasts its rejection."""
 
@@ -419,6 +444,7 @@ def record(folder: Path) -> None:
         decide_on_deletes(cli)
         retire_devices(cli)
         retire_device_with_kept_port(cli)
+        keep_named_objects(cli)
         keep_device_during_swap(cli)
         correct_link_on_both_sides(cli)
         approve_suspected_rename(cli)

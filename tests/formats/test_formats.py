@@ -195,6 +195,24 @@ async def test_recorded_keeps_swaps_and_found_links_are_understood(
     assert [hold.kept_by for request in requests for hold in request.holds if hold.kept_by] == ["grace"]
 
 
+@pytest.mark.parametrize("release", ["1.0.0rc3"], indirect=True)
+async def test_recorded_rejection_by_name_keeps_parts_and_used_objects(
+    release: Path, empty_dsn: str, tmp_path: Path
+) -> None:
+    await restore_ledger(release, empty_dsn, tmp_path)
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        nodes = await ledger.history.list_nodes([1], await ledger.history.list_written_node_ids(1))
+        histories = await list_histories(ledger, 1, nodes)
+
+    kept_names = set()
+    for history in histories:
+        if any(keep.decision.reason == "still stacked" for keep in history.keeps):
+            kept_names.add(history.node.name)
+    assert kept_names == {"stack-a", "stack-a / stacking-a", "room-a", "floor-a"}
+
+
 @each_release
 def test_saved_plan_can_be_applied(release: Path) -> None:
     [run_dir] = (release / "runs").iterdir()
