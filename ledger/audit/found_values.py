@@ -440,7 +440,8 @@ async def _find_at_other_ends(
         for name in names:
             peer_kinds.update(ends.get_reverse_fields(nodes[node_id].kind, name))
     peer_ids = await ledger.links.read_linking_nodes(binding_ids, fields.keys(), peer_kinds)
-    peer_replays = await _replay_objects(ledger, binding_id, set().union(*peer_ids.values()), at)
+    all_peer_ids: set[str] = set().union(*peer_ids.values())
+    peer_replays = await _replay_objects(ledger, binding_id, all_peer_ids, at)
     found_links = _group_by_other_end(ends, nodes, fields, peer_replays.values())
 
     affected = {node_id: nodes[node_id] for node_id, _ in found_links}
@@ -524,12 +525,14 @@ class _PeerList:
         # A run that has written the whole list accounts for all of its links.
         writing_runs = {write.run_id for write in writes}
         links = [link for link in links if link.found.run_id not in writing_runs]
+        links = [link for link in links if not self._was_deleted_before(link.found.position)]
         if not links:
             return history
 
-        changes = {link.found.position: link.found for link in links if link.is_change}
-        for position in sorted(changes):
-            history.changes.append(self._build_value(changes[position], await self._read_peers(position)))
+        # One run can find several links of the list. They share a position, and make one change.
+        change_by_position = {link.found.position: link.found for link in links if link.is_change}
+        for position in sorted(change_by_position):
+            history.changes.append(self._build_value(change_by_position[position], await self._read_peers(position)))
 
         latest = max((link.found for link in links), key=lambda found: found.position)
         if any(write.confirmed and write.position > latest.position for write in writes):
@@ -550,6 +553,11 @@ class _PeerList:
                 peers.discard(peer.key)
         history.current[self.field] = self._build_value(latest, peers)
         return history
+
+    def _was_deleted_before(self, position: int) -> bool:
+        if self.node.binding_id != self.binding_id or self.node.deleted_position is None:
+            return False  # A node that a branch has inherited has the positions of another log.
+        return self.node.deleted_position <= position
 
     async def _read_peers(self, position: int) -> set[str]:
         peers = set()

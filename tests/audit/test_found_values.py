@@ -288,6 +288,21 @@ async def test_link_that_is_found_at_a_port_is_shown_for_its_cable(net: Network)
     assert await read_found_ends() == (changes, None)
 
 
+async def test_deleted_cable_has_no_found_ends(net: Network) -> None:
+    net.rows["c1"]["label"] = "patch"
+    await net.sync()
+    cable_id = net.find("patch")
+    edit(net, "patch", ends=[net.find("sw1:1"), net.find("sw3:1")])
+    del net.rows["c1"]
+    await net.sync()
+    assert "patch" not in net.read()
+
+    [history] = await net.app.history(cable_id)
+    [blame] = await net.app.blame(cable_id)
+    assert history.found == []
+    assert blame.get_field("ends").found is None
+
+
 async def test_found_list_follows_later_changes_to_its_peers(net: Network) -> None:
     net.add_racks("sw3", "sw4", "sw5", lists_devices=True)
     await net.sync()
