@@ -31,7 +31,13 @@ from pydantic import TypeAdapter, ValidationError
 
 from ledger.audit import Progress
 from ledger.audit.additions import is_newer_program, is_unreadable_version
-from ledger.audit.checkpoint import parse_checkpoint_event, read_checkpoint, sign_head, write_checkpoint
+from ledger.audit.checkpoint import (
+    MalformedCheckpointError,
+    parse_checkpoint_event,
+    read_checkpoint,
+    sign_head,
+    write_checkpoint,
+)
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.projections import load_logs
 from ledger.audit.records import event_to_dict, parse_commit, parse_commit_of_any_version
@@ -46,7 +52,7 @@ from ledger.audit.verify import (
     read_stored_log,
     verify_log,
 )
-from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError
+from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
 from ledger.core.text import shorten_text
 from ledger.database.log import BindingRow
 from ledger.events.catalog import EVENT_COLUMNS, BranchClosed, Checkpoint, EventKind, StoredEvent
@@ -206,10 +212,19 @@ async def open_export(folder: Path) -> AsyncIterator[Ledger]:
 
 
 def read_export_checkpoint(folder: Path) -> Checkpoint | None:
-    """Return the checkpoint of an export, if it has one. Raise ``MalformedCheckpointError`` if it is damaged."""
+    """Return the checkpoint of an export, if it has one.
+
+    Raises:
+        MalformedCheckpointError: The checkpoint file is damaged, or cannot be read.
+    """
     _read_manifest(folder)  # It checks that the files are safe to read.
     path = folder / CHECKPOINT_FILE
-    return read_checkpoint(path) if path.is_file() else None
+    if not path.exists():
+        return None
+    try:
+        return read_checkpoint(path)
+    except UsageError as error:  # The file came with the export, so the caller has not made a mistake.
+        raise MalformedCheckpointError(error.message, next_action=error.next_action) from error
 
 
 async def _open_log(

@@ -174,6 +174,12 @@ def test_auditor_verifies_a_checkpoint_and_an_export(cli: CommandLine) -> None:
         assert "(chain): The event's content does not match its hash." in output
         assert "is not a checkpoint" in output
 
+    checkpoint.unlink()
+    checkpoint.mkdir()  # Unlike a file's mode, this also keeps root from reading the checkpoint.
+    output = cli.expect(9, "verify", "--export", "evidence", **offline)
+    assert "(chain): The event's content does not match its hash." in output
+    assert "Cannot read" in output
+
 
 @pytest.mark.slow
 @pytest.mark.rules("G8")

@@ -176,11 +176,12 @@ async def verify_exported(
     has_explicit_keys = bool(keys)
     trusted_keys = _load_trusted_keys(context, keys)
     trusted_checkpoints = [_load_trusted_checkpoint(path, trusted_keys) for path in checkpoints]
-    included, damage = None, None
+    included = None
+    checkpoint_error = None
     try:
         included = read_export_checkpoint(folder)
     except MalformedCheckpointError as error:
-        damage = error  # The log is still checked, so that a damaged file cannot hide a broken chain.
+        checkpoint_error = error  # The log is still checked, so that a damaged file cannot hide a broken chain.
     if included is not None:
         if has_explicit_keys or find_claimed_signers(included, trusted_keys):
             trusted_checkpoints.append(included)
@@ -197,10 +198,10 @@ async def verify_exported(
             log_only=log_only,
             progress=partial(show, "verifying"),
         )
-    if damage is not None:
+    if checkpoint_error is not None:
         if report.problem_count == 0:
-            raise damage
-        report.add_problem(Check.CHECKPOINTS, None, damage.message)
+            raise checkpoint_error
+        report.add_problem(Check.CHECKPOINTS, None, checkpoint_error.message)
     # Whoever passes a key relies on a signature. Deleting the checkpoint must not make a forgery look valid.
     if has_explicit_keys and report.problem_count == 0 and report.signed_position is None:
         raise NotFoundError(
