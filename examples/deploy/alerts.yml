@@ -150,16 +150,20 @@ groups:
           summary: A run on {{ $labels.url }} [{{ $labels.branch }}] ended as {{ $labels.status }}.
           description: "`apply-ledger runs show RUN` names each finding and what to do next."
 
-      # A stale plan raises no alert here, because its pass plans again. If that does not help, the sync is failing.
-      # The second half covers a destination that is new, and whose first run was refused.
+      # A stale plan raises no alert here. If no new plan replaces it, the sync is failing.
+      # The gauge is compared with its last value in the day before, which covers a refusal right after an outage.
+      # The second half covers a new destination whose first run was refused. It requires an earlier value for some
+      # other destination, so that old refusals raise no alert when Prometheus first sees the gauge.
       - alert: ApplyLedgerRunRefused
         expr: >-
           max by (url, branch) (apply_ledger_runs_refused_unexpectedly)
-            > min by (url, branch) (min_over_time(apply_ledger_runs_refused_unexpectedly[15m]))
+            > max by (url, branch) (last_over_time(apply_ledger_runs_refused_unexpectedly[1d] offset 15m))
           or (
-            max by (url, branch) (apply_ledger_runs_refused_unexpectedly) > 0
-            unless on (url, branch) apply_ledger_runs_refused_unexpectedly offset 15m
-            and on () apply_ledger_runs_refused_unexpectedly offset 15m
+            (
+              max by (url, branch) (apply_ledger_runs_refused_unexpectedly) > 0
+              unless on (url, branch) last_over_time(apply_ledger_runs_refused_unexpectedly[1d] offset 15m)
+            )
+            and on () last_over_time(apply_ledger_runs_refused_unexpectedly[1d] offset 15m)
           )
         labels: {severity: warning}
         annotations:
@@ -167,7 +171,9 @@ groups:
           description: "`apply-ledger runs` lists the run, and `apply-ledger runs show RUN` names each finding."
 
       - alert: ApplyLedgerMessageRefused
-        expr: max(increase(apply_ledger_refused_messages_total[15m])) > 0
+        expr: >-
+          max(apply_ledger_refused_messages_total)
+            > max(last_over_time(apply_ledger_refused_messages_total[1d] offset 15m))
         labels: {severity: warning}
         annotations:
           summary: A message on the commit topic was refused.

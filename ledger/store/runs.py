@@ -37,7 +37,7 @@ from ledger.lifecycle.run import (
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.coverage import DELETION
 from ledger.plan.describe import format_name, mask_fields
-from ledger.plan.errors import STALE_CODES, ProposalOpenError
+from ledger.plan.errors import STALE_CODES, ProposalOpenError, StoppedBeforeStartError
 from ledger.plan.masking import Maskable, mask_operation_line
 from ledger.plan.model import RemovedObject
 from ledger.plan.records import asserted_fields, get_removed_fields, observed_values, parse_cascade
@@ -268,10 +268,10 @@ class RunQueries:
     async def count_unexpected_refusals(self) -> Counter[int]:
         """Count by binding the runs that were ever refused for a reason that ordinary use does not explain.
 
-        In ordinary use, a plan can be stale, or have to wait for an open proposal. A refusal counts if any of its
-        findings has another code.
+        In ordinary use, a plan can be stale, have to wait for an open proposal, or be stopped by an operator before it
+        starts. A refusal counts if any of its findings has another code.
         """
-        expected_codes = [*STALE_CODES, ProposalOpenError.code]
+        expected_codes = [*STALE_CODES, ProposalOpenError.code, StoppedBeforeStartError.code]
         rows = await self._session.fetch_all("count_unexpected_refusals", expected_codes)
         return Counter({row["binding_id"]: row["runs"] for row in rows})
 

@@ -26,9 +26,9 @@ Suppose that two passes overlap, and the writer refuses the second plan as stale
 to act. That run counts in `apply_ledger_runs{status="refused"}`, but not in `apply_ledger_runs_refused_unexpectedly`.
 Alert on the latter, as the example rule `ApplyLedgerRunRefused` does.
 
-A run counts there if its refusal has any code other than `StalePlanError`, `OwnershipConflictError` and
-`ProposalOpenError`. A plan that was altered after its commit, or that leaves its source's scope, therefore counts even
-if it is also stale. The run keeps counting after it is resumed.
+A run counts there if its refusal has any code other than `StalePlanError`, `OwnershipConflictError`,
+`ProposalOpenError` and `StoppedBeforeStartError`. A plan that was altered after its commit, or that leaves its source's
+scope, therefore counts even if it is also stale. The run keeps counting after it is resumed.
 
 A plan that only conflicts with the ownership of another source does not count, because the writer cannot tell it from a
 plan that was overtaken by that source.

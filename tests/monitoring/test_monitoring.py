@@ -17,7 +17,7 @@ from ledger.core.errors import ApplyLedgerError, RefusalError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
-from ledger.plan.errors import StalePlanError
+from ledger.plan.errors import StalePlanError, StoppedBeforeStartError
 from ledger.store.runs import RunFilter
 from ledger.web.dashboard.home import list_attention
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -123,6 +123,19 @@ async def test_stale_plan_is_not_an_unexpected_refusal(site: Installation) -> No
     run = await commit_stale_plan(site)
 
     assert {finding.code for finding in run.findings} == {"StalePlanError"}
+    assert (await read_metric(site, "runs", by="status"))["refused"] == 1
+    assert await count_unexpected_refusals(site) == 0
+
+
+async def test_run_that_is_stopped_before_it_starts_is_not_an_unexpected_refusal(
+    site: Installation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await site.sync()
+    parts: dict[str, Any] = {"checked": "a", "expected": "b", "found": "c", "next_action": "resume the run"}
+    findings = list(StoppedBeforeStartError("Stopped.", **parts).findings)
+    monkeypatch.setattr(Admission, "_check_freshness", mock.AsyncMock(return_value=findings))
+    await commit_stale_plan(site)
+
     assert (await read_metric(site, "runs", by="status"))["refused"] == 1
     assert await count_unexpected_refusals(site) == 0
 

@@ -149,3 +149,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="ApplyLedgerServerDown", instance="dead"}', value: 1}
           - {labels: '{alertname="ApplyLedgerServerDown", instance="unprobed"}', value: 1}
+
+  - name: Refusals are reported if they happen after a long outage, before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'apply_ledger_runs_refused_unexpectedly{url="u", branch="main"}', values: 0x30 stale _x40 1x40}
+      - {series: 'apply_ledger_refused_messages_total', values: 0x30 stale _x40 1x40}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertname=~".*Refused"})
+        eval_time: 75m
+        exp_samples:
+          - {labels: '{alertname="ApplyLedgerRunRefused"}', value: 1}
+          - {labels: '{alertname="ApplyLedgerMessageRefused"}', value: 1}
+      - {expr: 'ALERTS{alertname=~".*Refused"}', eval_time: 90m, exp_samples: []}
