@@ -66,7 +66,8 @@ async def call_brokers(settings: KafkaSettings, action: str) -> AsyncIterator[No
             reason += f"; last Kafka warning in this process: {client_log.message}"
         raise UnavailableError(
             f"Could not {action} at the Kafka brokers {settings.brokers} ({reason}).",
-            next_action="check the brokers, the topic and the [kafka] settings; it is safe to try again",
+            next_action="check the brokers, the [kafka] settings and the account's permissions for the topic; "
+            "it is safe to try again",
         ) from exc
     finally:
         logging.getLogger("aiokafka").removeHandler(client_log)

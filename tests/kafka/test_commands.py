@@ -157,14 +157,18 @@ def test_loss_that_only_kafka_shows_is_found_and_accepted_before_a_worker_starts
     run_in_thread(publish_events(dsns.writer, settings))
     headers = [("ledger_position", b"9"), ("ledger_hash", b"0" * 64), ("ce_time", b"2027-01-01T00:00:00Z")]
     other_server = encode_key(DestinationBinding(url="https://other.example.com", branch="main"))
-    run_in_thread(Topic(settings).put([Message(key, b"", headers) for key in (other_server, b"not a key", None)]))
+    other_branch = encode_key(DestinationBinding(url=cli.sandbox.url, branch="of-another-ledger"))
+    foreign_keys = (other_server, other_branch, b"not a key", None)
+    run_in_thread(Topic(settings).put([Message(key, b"", headers) for key in foreign_keys]))
     assert list_messages(0, "failed") == []
     restore_on_new_host(backup)
 
     warnings = list_messages(1, "warning", **unreachable)
     for topic in (events_topic, change_topic):
         assert any(f"'{topic}' was not checked" in warning for warning in warnings)
-    assert "was not checked" in cli.run(*accept, **unreachable).stderr
+    unchecked = cli.run(*accept, **unreachable).stderr
+    assert "was not checked" in unchecked
+    assert "[kafka] settings of a worker" in unchecked
 
     (failure,) = list_messages(1, "failed")
     assert f"[{cli.branch}] has lost events" in failure

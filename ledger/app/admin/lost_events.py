@@ -65,15 +65,15 @@ async def find_losses(context: Context, ledger: Ledger) -> Losses:
 
 
 async def _select_lost_heads(context: Context, ledger: Ledger, published: Sequence[KnownHead]) -> list[KnownHead]:
-    # A backup can be older than a branch's whole log, so every branch of a known server counts. Events about any other
-    # server come from another ledger that shares the topic.
-    known_urls = {row.binding.url for row in await ledger.bindings.list_all()}
+    # A backup can be older than a branch's whole log, so the declared destinations count too. Events about any other
+    # binding may come from another ledger that shares the topic. Accepting their loss would stop that ledger's relay.
+    own_bindings = {row.binding for row in await ledger.bindings.list_all()}
     for destination in context.settings.destination:
-        known_urls.add(destination.binding.url)
+        own_bindings.add(destination.binding)
 
     lost: list[KnownHead] = []
     for head in published:
-        if head.binding.url in known_urls:
+        if head.binding in own_bindings:
             comparison = await ledger.losses.compare_heads(head.binding, [head])
             lost += comparison.lost
     return lost
@@ -109,10 +109,10 @@ async def accept_losses(
         warn(topic.message)
     heads = [head for head in losses.heads if _is_selected(context, head.binding, url, branch)]
     if not heads:
-        raise NotFoundError(
-            "No log is known to have lost events.",
-            next_action="check --url and --branch, or run this in the folder of the command that noticed the loss",
-        )
+        next_action = "check --url and --branch, or run this in the folder of the command that noticed the loss"
+        if losses.unchecked_topics:
+            next_action = "run this again with the [kafka] settings of a worker, while the brokers are reachable"
+        raise NotFoundError("No log is known to have lost events.", next_action=next_action)
     highest = select_highest(heads)
     if confirm is not None and not confirm(highest):
         return []
