@@ -226,6 +226,14 @@ async def test_column_that_no_row_has_is_a_warning(pipeline: Pipeline) -> None:
     assert "filters: no row of sites has nmae" in of_filter
 
 
+async def test_reference_that_lacks_one_of_its_columns_is_a_warning(pipeline: Pipeline) -> None:
+    parent = {"name": "parent", "mapping": ["region", "campus"], "reference": "LabSite"}
+    sites = entry("LabSite", "sites", ["name"], mapped("name"), parent)
+    rows = [{"name": "dc1", "area": "north", "campus": "main"}]
+    [warning] = (await pipeline.plan({"sites": rows}, [sites])).warnings
+    assert "'region' or 'campus' is missing from sites, so LabSite.parent is not synced" in warning
+
+
 @pytest.mark.rules("G5", "C53")
 @pytest.mark.slow
 async def test_plan_is_refused_if_its_field_has_left_the_schema(pipeline: Pipeline, tmp_path: Path) -> None:

@@ -377,7 +377,10 @@ def _require_distinct_ports(ports: Sequence[Any]) -> None:
 
 def _has_input(mapped: FieldMapping, columns: Mapping[str, Any]) -> bool:
     """Return whether a row has a column that a field reads, even if a transform omits its value."""
-    return any(find_value(columns, path) is not ABSENT for path in mapped.input_paths)
+    has_column = [find_value(columns, path) is not ABSENT for path in mapped.input_paths]
+    if mapped.is_transformed:
+        return any(has_column)
+    return all(has_column)  # A reference to a rack can need both the column of the site and the column of the rack.
 
 
 def _select_key_transforms(entry: EntryMapping) -> tuple[CompiledTransform, ...]:
