@@ -38,8 +38,11 @@ async def test_every_decision_about_every_removal_keeps_exactly_what_the_person_
 
 @pytest.mark.weekly
 @pytest.mark.timeout(2400)
-async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_end(tmp_path: Path) -> None:
-    result = await _search(tmp_path, Rules.README, further_steps=1)
+@pytest.mark.parametrize("rules", [Rules.README, Rules.MAX_DELETES], ids=["readme", "max_deletes"])
+async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_end(
+    tmp_path: Path, rules: Rules
+) -> None:
+    result = await _search(tmp_path, rules, further_steps=1)
     assert result.steps.keys() >= {"restore", "repatch", "label", "lift"}
 
 

@@ -68,7 +68,7 @@ def check_pass(before: State, after: State, rules: Rules) -> None:
 def _list_exempt(state: State, rules: Rules) -> set[str]:
     """Return the objects that a pass may delete without approval."""
     exempt = list_dropped(state.rows) - list_mentioned(state.rows)
-    if rules is Rules.README:
+    if rules is not Rules.MORE_THAN:
         exempt &= CABLE_ENDS.keys()
     # A cable that only gets or loses its label is the same cable, unless the person has said otherwise.
     if not any(request.renames_cable for request in state.rejected):
@@ -102,7 +102,11 @@ def check_approval(request: Request, before: State, after: State) -> None:
     if deleted != set(request.deletes):
         detail = f"The review listed {_join(request.deletes)}, but the run has deleted {_join(deleted)}."
         raise ViolationError(Invariant.DELETES_AS_SHOWN, detail)
-    overridden = deleted & before.kept.protected
+
+
+def check_override(request: Request, before: State, after: State) -> None:
+    """Check that the review of an approved run has said who kept the objects that the run has deleted."""
+    overridden = list_deleted(before, after) & before.kept.protected
     if overridden and not request.names_keeper:
         raise ViolationError(Invariant.DELETES_AS_SHOWN, f"The review does not say who kept {_join(overridden)}.")
 

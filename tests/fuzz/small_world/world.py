@@ -59,11 +59,18 @@ _Answers = dict[Hashable, tuple[int, httpx.Headers, bytes]]
 
 
 class Rules(Enum):
-    """The approval rules of the sync."""
+    """The approval rules of the sync, as lines of its destination's settings."""
 
-    README = '{ deletes = { except = ["DcimCable"] }, more_than = 200 }'
-    MORE_THAN = "{ more_than = 3 }"
+    README = ('require_approval = { deletes = { except = ["DcimCable"] }, more_than = 200 }',)
+    MORE_THAN = ("require_approval = { more_than = 3 }",)
     """Holds the removal of sw1, or of any two switches. sw2 or sw3 alone is below this limit."""
+    MAX_DELETES = (*README, "max_deletes = 1")
+    """Treats the removal of a cabled switch like the closing of a site."""
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether every rejection keeps objects. Otherwise it may just block deletes, until the source is corrected."""
+        return self is not Rules.MAX_DELETES
 
 
 class Snapshot(NamedTuple):
@@ -248,7 +255,7 @@ async def open_world(folder: Path, rules: Rules) -> AsyncIterator[World]:
         sync = ["[[sync]]", 'config_file = "config.yml"', 'schedule = "*/5 * * * *"', "prune = true"]
         if rules is Rules.MORE_THAN:
             sync.append("deletes_need_approval = false")  # By default, that is a second rule.
-        cli.declare(f"require_approval = {rules.value}", *sync)
+        cli.declare(*rules.value, *sync)
 
         stack.enter_context(chdir(folder))
         stack.enter_context(mock.patch.dict(os.environ, cli.environment, clear=True))
