@@ -186,10 +186,27 @@ class Checks:
             prunes=True,
             kept=self._kept.listed,
             rejected=requests.rejected,
+            needed=self._find_peers_of_unsynced_switches(source, before),
             has_older_request=requests.has_older_request,
         )
         for node_id, detail in iter_false_verdicts(facts, plans):
             self.fail("each verdict is true", f"this {before[node_id].kind} {detail}", before[node_id].row_id)
+
+    def _find_peers_of_unsynced_switches(self, source: str, nodes: Nodes) -> set[str]:
+        """Return what a switch or its parts link to, if its row wants a name that another source's switch still has.
+
+        Such a row is a problem, so the rows of its parts are not synced either, and their links stay.
+        """
+        taken_names = set()
+        for node in nodes.values():
+            if node.kind == DEVICE and self._sources[node.row_id] != source:
+                taken_names.add(node.values["name"])
+        peers: set[str] = set()
+        for node in nodes.values():
+            row = self._rows.get(_find_topmost_parent(node, nodes).row_id)
+            if row is not None and row.source == source and row.kind == DEVICE and row.fields["name"] in taken_names:
+                peers.update(*node.links.values())
+        return peers
 
     def check_in_sync(self, source: str, rows: Rows, nodes: Nodes) -> None:
         """Check that the objects of a source equal its rows, apart from the values and objects that people keep."""

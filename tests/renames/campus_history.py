@@ -14,7 +14,7 @@ refers to the VLAN by its number, so ``init`` makes that number a row id. In add
 from __future__ import annotations
 
 import random
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -357,9 +357,9 @@ class CampusHistory(FolderHistory):
                     before[key].fields["name"] = plain_name
         super()._check_changes(before, after, replaced, approved_names)
 
-    def _check_arrival(self, objects: Mapping[Key, Stored], *, holds_new_racks: bool) -> None:
+    def _check_arrival(self, objects: Mapping[Key, Stored], *, held_kinds: Set[str]) -> None:
         if not self._is_site_undecided():  # Whatever refers to the new name waits for it.
-            super()._check_arrival(objects, holds_new_racks=holds_new_racks)
+            super()._check_arrival(objects, held_kinds=held_kinds)
 
     def _check_reasons_for_staying(self, status: Any, objects: Mapping[Key, Stored]) -> None:
         if not self.has_rejection:  # The record of kept objects has no cables and VLANs.

@@ -19,7 +19,7 @@ from __future__ import annotations
 import csv
 import re
 from collections import Counter
-from collections.abc import Container, Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from random import Random
@@ -73,6 +73,7 @@ _REMOVAL_WEIGHTS = {
 _LINK_COLUMNS = ["Switch", "Device", "Interface"]
 _MAPPED_LINKS = {"site", "manufacturer", "location", "device_type", "device", "interface"}
 _MARKER_COLUMNS = ["Hostname", "Site", "Rack", "Vendor", "Model", "Status", "Status", "Port", "Description"]
+_KEY_KINDS = {"LocationRack": "rack", "DcimDevice": "device", "InterfacePhysical": "port", "IpamIPAddress": "address"}
 _VENDORS = {"X1": "Acme", "X2": "Acme", "Z1": "Bolt"}
 
 
@@ -385,7 +386,7 @@ class FolderHistory:
         after = self._read()
         self._check_changes(before, after)
         assert self._list_renamed(before) == self._list_renamed(after), "A switch was renamed without approval."
-        self._check_arrival(after, holds_new_racks=await self._holds_new_racks())
+        self._check_arrival(after, held_kinds=await self._list_kinds_with_mass_loss())
         self._check_kept_objects_stay(before, after)
         await self._check_verdicts(facts, plans, before)
         (status,) = await list_syncs(self.context)
@@ -521,6 +522,11 @@ class FolderHistory:
         with_row = {objects[key].node_id for key in objects.keys() & {*self._build_wanted(), *referred_to}}
         readable = {key for switch in self.switches if not switch.faults for key in switch.build_objects()}
         unreadable = {objects[key].node_id for key in objects.keys() - readable}
+        # A kept switch whose row returns under another name stays kept until a person approves the rename.
+        guessed = {switch.number for switch in self._list_renamed(objects) if not switch.faults}
+        for key, stored in objects.items():
+            if key.switch in guessed and key.kind != "address":
+                with_row.discard(stored.node_id)
         self.kept.note_rows(with_row, unreadable=unreadable)
 
     # Checks
@@ -605,20 +611,39 @@ class FolderHistory:
         unknown = select_switches(switch for switch in faulty if "Status" in switch.faults)
         if faulty:  # The mapping from ``init`` makes a site, a rack, a type or a vendor only from known values.
             unknown |= select(key for key in objects if key.switch is None)
+        # The excluded row of a retired switch excludes the rows of its ports only if both sheets have the same name.
+        misnamed = select_switches(switch for switch in faulty if switch.faults.keys() & {"Hostname", "Switch"})
+        still_named = self._find_replaced_under_old_name(faulty)
+        left = select(objects.keys() - self._build_wanted()) | (self.replaced_ids & existing)
         return PassFacts(
             existing=existing,
-            left=select(objects.keys() - self._build_wanted()) | (self.replaced_ids & existing),
+            left=left - misnamed - still_named,
             with_row=with_row - renamed,
             deleted=set(),
             waiting=set(),
             prunes=self.options is PRUNE,
             kept=set(self.kept.listed),
-            referenced=unlisted | select_switches(faulty),
+            referenced=unlisted | select_switches(faulty) | still_named,
             in_doubt=existing if faulty else set(),
             unknown=unknown,
             renamed=renamed | select(_find_surroundings(objects, renamed)),
             needed=existing if faulty else select(_find_surroundings(objects, unlisted | renamed)),
         )
+
+    def _find_replaced_under_old_name(self, faulty: Sequence[Switch]) -> set[str]:
+        """Return the replaced switches whose old name is still in the sheet of ports or addresses, with their ports."""
+        old_names: set[str] = set()
+        for switch in faulty:
+            old_names.update(text for column, text in switch.faults.items() if column in ("Switch", "Device"))
+        node_ids = set()
+        for node_id in self.replaced_ids & self._nodes.keys():
+            node = device = self._nodes[node_id]
+            if node.kind.name == "InterfacePhysical":
+                (device_id,) = node.peer_ids(node.kind.ends["device"].slot)
+                device = self._nodes[device_id]
+            if device.values.get("name") in old_names:
+                node_ids.add(node_id)
+        return node_ids
 
     async def _check_verdicts(self, facts: PassFacts, plans: Sequence[Verdicts], before: Mapping[Key, Stored]) -> None:
         listed: dict[str, set[str]] = {"waiting": set(), "rejected": set()}
@@ -665,21 +690,22 @@ class FolderHistory:
                 allowed = (old_value, wanted.get(key, {}).get(name, old_value))
                 assert value in allowed or has_lost_port, f"The {name} of {key} went from {old_value} to {value}."
 
-    async def _holds_new_racks(self) -> bool:
-        """Return whether a request about the loss of most racks waits or was rejected. It also holds new racks."""
+    async def _list_kinds_with_mass_loss(self) -> set[str]:
+        """Return the kinds whose mass loss waits or was rejected. Such a request also holds their new objects."""
+        kinds = set()
         for run in await self.app.list_runs():
             if run.approval is not None and run.approval.state in ("waiting", "rejected"):
-                holds = run.approval.request.holds
-                if any((hold.cause, hold.kind) == ("mass_delete", "LocationRack") for hold in holds):
-                    return True
-        return False
+                for hold in run.approval.request.holds:
+                    if hold.cause == "mass_delete" and hold.field is None and hold.kind in _KEY_KINDS:
+                        kinds.add(_KEY_KINDS[hold.kind])
+        return kinds
 
-    def _check_arrival(self, objects: Mapping[Key, Stored], *, holds_new_racks: bool) -> None:
+    def _check_arrival(self, objects: Mapping[Key, Stored], *, held_kinds: Set[str]) -> None:
         renamed = self._list_renamed(objects)
         for switch in self.switches:
             if switch.faults or switch.status == "Decom" or switch in renamed:
                 continue
-            if holds_new_racks and Key("rack", f"{switch.site}/{switch.rack}") not in objects:
+            if any(key.kind in held_kinds for key in switch.build_objects().keys() - objects.keys()):
                 continue
             # A known limit: the ports of a rejected switch stay rejected, even if a later request creates the switch.
             rejected = {Key("port", port, switch.number) for name, port in self.rejected_ports if name == switch.name}
