@@ -322,23 +322,33 @@ class CampusHistory(FolderHistory):
 
         has_faults = campus.cable_typo is not None or any(switch.faults for switch in self.switches)
         wanted = self._build_wanted_cables()
+        # A filter excludes a retired switch and its ports, but not the row of its cable.
+        numbers = {switch.number for switch in self.switches}
+        removed_ports = {stored.node_id for key, stored in objects.items() if key.switch not in numbers} & left
+        renamed_ends: set[str] = set()
         for node_id, cable in snapshot.cables.items():
-            if cable in wanted and not has_faults and renamed.isdisjoint(cable.port_ids):
+            has_renamed_end = not renamed.isdisjoint(cable.port_ids)
+            if cable in wanted and not has_faults and not has_renamed_end:
                 with_row.add(node_id)
-            elif not left.isdisjoint(cable.port_ids) and not has_faults:
+            elif not removed_ports.isdisjoint(cable.port_ids) and not has_faults:
                 left.add(node_id)
-            elif cable not in wanted:
+            elif cable not in wanted or has_renamed_end:
                 renamed.add(node_id)
+                renamed_ends.update(cable.port_ids)  # If the row of such a port is faulty, it waits with the cable.
+        renamed |= renamed_ends
 
         has_repeated_row = campus.reused_number in campus.vlans or bool(campus.pasted)
         vlans = {node_id for node_id, _ in snapshot.vlans.values()}
+        prefixes = {
+            node.id for node in self._nodes.values() if node.kind.name == "IpamPrefix"
+        }  # They stay with a VLAN.
         return replace(
             facts,
             left=left,
             with_row=with_row,
             renamed=renamed,
             in_doubt=facts.existing if has_faults or has_repeated_row else set(),
-            repeated=vlans if campus.reused_number in campus.vlans or "vlans" in campus.pasted else set(),
+            repeated=vlans | prefixes if campus.reused_number in campus.vlans or "vlans" in campus.pasted else set(),
         )
 
     def _check_changes(

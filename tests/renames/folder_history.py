@@ -650,6 +650,8 @@ class FolderHistory:
         for run in await self.app.list_runs():
             if run.approval is not None and run.approval.state in listed:
                 listed[run.approval.state] |= await self._read_deletes(run.run_id)
+                if run.approval.state == "rejected":
+                    facts = replace(facts, has_rejection=True)
         deleted = facts.existing - self._nodes.keys()
         keys = {stored.node_id: key for key, stored in before.items()}
         kept = facts.kept | (listed["rejected"] - keys.keys())  # The record may lack cables, VLANs and prefixes.
@@ -672,7 +674,8 @@ class FolderHistory:
         wanted = self._build_wanted()
         if self._may_request_outlive_row():
             for name in approved_names:
-                wanted.setdefault(Key("device", switch=read_number(name)), {"name": name})
+                key = Key("device", switch=read_number(name))
+                wanted[key] = wanted.get(key, {}) | {"name": name}  # The row may have been renamed again since.
         for key in after.keys() - before.keys():
             assert key in wanted, f"{key} was created without a row."
         for key, old in before.items():

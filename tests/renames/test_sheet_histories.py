@@ -162,6 +162,7 @@ class History:
             in_doubt=device_names.keys() if any(switch.fault for switch in self.switches) else set(),
             renamed=renamed,
             has_older_request=has_older_request,
+            has_rejection=any(run.state == "rejected" for run in await self.sheets.app.list_runs()),
         )
         assert [f"{device_names[node_id]} {detail}" for node_id, detail in iter_false_verdicts(facts, plans)] == []
 

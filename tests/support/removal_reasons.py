@@ -59,6 +59,7 @@ class PassFacts:
         needed: The nodes whose deletes may be blocked by an object that stays.
         undelivered: The nodes whose deletes wait in a Proposed Change, or may have been lost with a failed write.
         has_older_request: Whether a request was waiting before the pass. Further deletes may wait for its decision.
+        has_rejection: Whether any request is rejected. A rejected replacement also rejects the old node's delete.
         has_failed_write: Whether Infrahub has refused a write of this source.
     """
 
@@ -82,6 +83,7 @@ class PassFacts:
     needed: Set[str] = frozenset()
     undelivered: Set[str] = frozenset()
     has_older_request: bool = False
+    has_rejection: bool = False
     has_failed_write: bool = False
 
 
@@ -104,7 +106,9 @@ def build_conditions(facts: PassFacts) -> Mapping[Reason, Condition]:
     nothing: Set[str] = frozenset()
     failing = facts.existing if facts.has_failed_write else facts.in_doubt
     undecided = facts.existing - facts.deleted if facts.has_older_request else facts.waiting
-    refused = facts.existing if facts.rejected else nothing  # A delete is also skipped if it needs a rejected one.
+    refused = facts.renamed if facts.has_rejection else nothing
+    if facts.rejected:  # A delete is also skipped if it needs a rejected one.
+        refused = facts.existing
     return {
         Reason.SKIPPED_ROW: Condition(facts.in_doubt, "no faulty row can describe it"),
         Reason.UNREADABLE_ROW: Condition(facts.in_doubt, "no faulty row can describe it"),
