@@ -26,6 +26,7 @@ from tests.renames.folder_history import (
     Stored,
     Switch,
     build_switches,
+    find_surroundings,
     remove_site_suffix,
     write_sheets,
 )
@@ -334,8 +335,13 @@ class CampusHistory(FolderHistory):
                 left.add(node_id)
             elif cable not in wanted or has_renamed_end:
                 renamed.add(node_id)
-                renamed_ends.update(cable.port_ids)  # If the row of such a port is faulty, it waits with the cable.
-        renamed |= renamed_ends
+                renamed_ends.update(cable.port_ids)
+
+        # If the port of a renamed cable has no row, the port waits with the cable, and so does a retired switch.
+        waiting_numbers = {key.switch for key, stored in objects.items() if stored.node_id in renamed_ends}
+        waiting = {stored.node_id for key, stored in objects.items() if key.switch in waiting_numbers}
+        renamed |= waiting
+        renamed.update(objects[key].node_id for key in find_surroundings(objects, waiting) & objects.keys())
 
         has_repeated_row = campus.reused_number in campus.vlans or bool(campus.pasted)
         vlans = {node_id for node_id, _ in snapshot.vlans.values()}

@@ -212,7 +212,7 @@ def _identify(nodes: Mapping[str, Node], node: Node) -> Key | None:
     return None
 
 
-def _find_surroundings(objects: Mapping[Key, Stored], node_ids: Container[str]) -> set[Key]:
+def find_surroundings(objects: Mapping[Key, Stored], node_ids: Container[str]) -> set[Key]:
     """Return the types and vendors of some devices, and their sites with all the racks of those sites."""
     found = set()
     for key, stored in objects.items():
@@ -254,6 +254,7 @@ class FolderHistory:
         self.situations: Counter[str] = Counter()
         self.replaced_ids: set[str] = set()  # Without pruning, these stay in Infrahub beside their successors.
         self.rejected_names: set[str] = set()
+        self.has_flagged_rejection_by_name = False  # It keeps nothing, although ``kept`` protects its objects.
         self.rejected_ports: set[tuple[str, str]] = set()  # The switch and the name of each rejected create.
 
         config = yaml.safe_load(mapping)
@@ -454,7 +455,8 @@ class FolderHistory:
         deleted = {stored.node_id for stored in before.values()} - self._nodes.keys()
         assert deleted <= shown_deletes, "An approval has deleted an object that its review did not list."
         if deleted & self.kept.protected:
-            assert deleted - self.kept.protected, "A request has asked again about nothing but kept objects."
+            is_about_more = bool(deleted - self.kept.protected) or self.has_flagged_rejection_by_name
+            assert is_about_more, "A request has asked again about nothing but kept objects."
             self.situations["approved delete of a kept object"] += 1
         for switch in renamed:
             assert after[switch.key].fields["name"] == switch.name, "An approved rename was not made."
@@ -485,6 +487,8 @@ class FolderHistory:
             still_waiting = await self._read_device_actions(approval.remainder)
             renamed = [switch for switch in renamed if switch.name not in still_waiting]
         kept = self.kept.note_rejection(run.run_id, deletes, self._read_links(), only=only, remainder=remainder)
+        if only and approval.causes & {"mass_delete", "source_changed"}:
+            self.has_flagged_rejection_by_name = True
         assert kept.isdisjoint(remainder), "The delete of an object that was kept by name still waits."
         self.rejected_names.update(switch.name for switch in renamed)
         await self.sync()
@@ -626,8 +630,8 @@ class FolderHistory:
             referenced=unlisted | select_switches(faulty) | still_named,
             in_doubt=existing if faulty else set(),
             unknown=unknown,
-            renamed=renamed | select(_find_surroundings(objects, renamed)),
-            needed=existing if faulty else select(_find_surroundings(objects, unlisted | renamed)),
+            renamed=renamed | select(find_surroundings(objects, renamed)),
+            needed=existing if faulty else select(find_surroundings(objects, unlisted | renamed)),
         )
 
     def _find_replaced_under_old_name(self, faulty: Sequence[Switch]) -> set[str]:
