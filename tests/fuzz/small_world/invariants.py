@@ -127,8 +127,10 @@ def check_rejection(request: Request, only: Collection[str], kept: Set[str], bef
         removed = set(later.deletes) - after.kept.protected
         for name in sorted(kept & set(later.deletes)):
             needs_removed_object = not removed.isdisjoint(find_referents([name], after.links))
-            # If a request has the new cable, to reject all of it or to name the old cable is to decline the new cable.
-            is_declined = request.creates_cable and (not only or name in only)
+            # To reject a whole request declines its new cable. To name the old cable only keeps that cable, so the new
+            # cable is asked about once more. To name an old cable that was already kept declines the new cable too.
+            is_kept_again = name in only and name in before.kept.protected
+            is_declined = request.creates_cable and (not only or is_kept_again)
             blocks_new_cable = name in CABLE_ENDS and later.creates_cable and not is_declined
             if not (needs_removed_object or blocks_new_cable):
                 raise ViolationError(Invariant.ASKS_ONCE, f"A request asks about {name} again: {later}.")
