@@ -326,7 +326,8 @@ class CampusHistory(FolderHistory):
         # A filter excludes a retired switch and its ports, but not the row of its cable.
         numbers = {switch.number for switch in self.switches}
         removed_ports = {stored.node_id for key, stored in objects.items() if key.switch not in numbers} & left
-        renamed_ends: set[str] = set()
+        wanted_ends = {cable.port_ids for cable in wanted}
+        waiting_ports: set[str] = set()
         for node_id, cable in snapshot.cables.items():
             has_renamed_end = not renamed.isdisjoint(cable.port_ids)
             if cable in wanted and not has_faults and not has_renamed_end:
@@ -335,19 +336,18 @@ class CampusHistory(FolderHistory):
                 left.add(node_id)
             elif cable not in wanted or has_renamed_end:
                 renamed.add(node_id)
-                renamed_ends.update(cable.port_ids)
+                if has_renamed_end or cable.port_ids in wanted_ends:
+                    waiting_ports.update(left.intersection(cable.port_ids))
 
         # If the port of a renamed cable has no row, the port waits with the cable, and so does a retired switch.
-        waiting_numbers = {key.switch for key, stored in objects.items() if stored.node_id in renamed_ends}
+        waiting_numbers = {key.switch for key, stored in objects.items() if stored.node_id in waiting_ports}
         waiting = {stored.node_id for key, stored in objects.items() if key.switch in waiting_numbers}
         renamed |= waiting
         renamed.update(objects[key].node_id for key in find_surroundings(objects, waiting) & objects.keys())
 
         has_repeated_row = campus.reused_number in campus.vlans or bool(campus.pasted)
         vlans = {node_id for node_id, _ in snapshot.vlans.values()}
-        prefixes = {
-            node.id for node in self._nodes.values() if node.kind.name == "IpamPrefix"
-        }  # They stay with a VLAN.
+        prefixes = {node.id for node in self._nodes.values() if node.kind.name == "IpamPrefix"}
         return replace(
             facts,
             left=left,

@@ -38,7 +38,14 @@ from scripts.servers.sandbox.model.records import Node
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.sheets import KEEP, PRUNE
 from tests.support.kept_objects import KeptObjects, Links
-from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts, list_reasons, record_verdicts
+from tests.support.removal_reasons import (
+    PassFacts,
+    Verdicts,
+    is_rejected_replacement,
+    iter_false_verdicts,
+    list_reasons,
+    record_verdicts,
+)
 
 _IN_SERVICE = ["Active", "Maintenance"]
 _NOT_RETIRED = {"field": "Status", "operation": "!=", "value": "Decom"}
@@ -254,7 +261,7 @@ class FolderHistory:
         self.situations: Counter[str] = Counter()
         self.replaced_ids: set[str] = set()  # Without pruning, these stay in Infrahub beside their successors.
         self.rejected_names: set[str] = set()
-        self.has_flagged_rejection_by_name = False  # It keeps nothing, although ``kept`` protects its objects.
+        self.flagged_ids: set[str] = set()  # ``kept`` protects these, but a flagged request's rejection keeps nothing.
         self.rejected_ports: set[tuple[str, str]] = set()  # The switch and the name of each rejected create.
 
         config = yaml.safe_load(mapping)
@@ -455,8 +462,8 @@ class FolderHistory:
         deleted = {stored.node_id for stored in before.values()} - self._nodes.keys()
         assert deleted <= shown_deletes, "An approval has deleted an object that its review did not list."
         if deleted & self.kept.protected:
-            is_about_more = bool(deleted - self.kept.protected) or self.has_flagged_rejection_by_name
-            assert is_about_more, "A request has asked again about nothing but kept objects."
+            kept = self.kept.protected - self.flagged_ids
+            assert deleted - kept, "A request has asked again about nothing but kept objects."
             self.situations["approved delete of a kept object"] += 1
         for switch in renamed:
             assert after[switch.key].fields["name"] == switch.name, "An approved rename was not made."
@@ -488,7 +495,7 @@ class FolderHistory:
             renamed = [switch for switch in renamed if switch.name not in still_waiting]
         kept = self.kept.note_rejection(run.run_id, deletes, self._read_links(), only=only, remainder=remainder)
         if only and approval.causes & {"mass_delete", "source_changed"}:
-            self.has_flagged_rejection_by_name = True
+            self.flagged_ids.update(kept)
         assert kept.isdisjoint(remainder), "The delete of an object that was kept by name still waits."
         self.rejected_names.update(switch.name for switch in renamed)
         await self.sync()
@@ -616,7 +623,8 @@ class FolderHistory:
         if faulty:  # The mapping from ``init`` makes a site, a rack, a type or a vendor only from known values.
             unknown |= select(key for key in objects if key.switch is None)
         # The excluded row of a retired switch excludes the rows of its ports only if both sheets have the same name.
-        misnamed = select_switches(switch for switch in faulty if switch.faults.keys() & {"Hostname", "Switch"})
+        retired = [switch for switch in faulty if switch.status == "Decom"]
+        misnamed = select_switches(switch for switch in retired if switch.faults.keys() & {"Hostname", "Switch"})
         still_named = self._find_replaced_under_old_name(faulty)
         left = select(objects.keys() - self._build_wanted()) | (self.replaced_ids & existing)
         return PassFacts(
@@ -654,8 +662,8 @@ class FolderHistory:
         for run in await self.app.list_runs():
             if run.approval is not None and run.approval.state in listed:
                 listed[run.approval.state] |= await self._read_deletes(run.run_id)
-                if run.approval.state == "rejected":
-                    facts = replace(facts, has_rejection=True)
+                if is_rejected_replacement(run):
+                    facts = replace(facts, has_rejected_replacement=True)
         deleted = facts.existing - self._nodes.keys()
         keys = {stored.node_id: key for key, stored in before.items()}
         kept = facts.kept | (listed["rejected"] - keys.keys())  # The record may lack cables, VLANs and prefixes.
@@ -712,11 +720,12 @@ class FolderHistory:
         for switch in self.switches:
             if switch.faults or switch.status == "Decom" or switch in renamed:
                 continue
-            if any(key.kind in held_kinds for key in switch.build_objects().keys() - objects.keys()):
+            held = {key for key in switch.build_objects().keys() - objects.keys() if key.kind in held_kinds}
+            if any(key.kind in ("rack", "device") for key in held):  # The rest of the switch depends on these.
                 continue
             # A known limit: the ports of a rejected switch stay rejected, even if a later request creates the switch.
             rejected = {Key("port", port, switch.number) for name, port in self.rejected_ports if name == switch.name}
-            withheld = rejected - objects.keys()
+            withheld = held | (rejected - objects.keys())
             for key, fields in switch.build_objects().items():
                 if key in withheld or fields.get("interface") in withheld:
                     continue

@@ -13,7 +13,13 @@ import pytest
 
 from tests.renames.folder_history import read_number
 from tests.support.harness.sheets import DEVICES, KEEP, PORTS, PRUNE, SITES, Sheets, cli, sheets
-from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts, record_verdicts
+from tests.support.removal_reasons import (
+    PassFacts,
+    Verdicts,
+    is_rejected_replacement,
+    iter_false_verdicts,
+    record_verdicts,
+)
 from tests.support.seeds import list_seeds
 
 __all__ = ["cli", "sheets"]
@@ -162,7 +168,7 @@ class History:
             in_doubt=device_names.keys() if any(switch.fault for switch in self.switches) else set(),
             renamed=renamed,
             has_older_request=has_older_request,
-            has_rejection=any(run.state == "rejected" for run in await self.sheets.app.list_runs()),
+            has_rejected_replacement=any(map(is_rejected_replacement, await self.sheets.app.list_runs())),
         )
         assert [f"{device_names[node_id]} {detail}" for node_id, detail in iter_false_verdicts(facts, plans)] == []
 

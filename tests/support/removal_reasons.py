@@ -18,6 +18,7 @@ from unittest import mock
 
 import pytest
 
+from ledger.lifecycle.run import Run
 from producers.planner import pipeline
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.reasons import Reason
@@ -59,7 +60,7 @@ class PassFacts:
         needed: The nodes whose deletes may be blocked by an object that stays.
         undelivered: The nodes whose deletes wait in a Proposed Change, or may have been lost with a failed write.
         has_older_request: Whether a request was waiting before the pass. Further deletes may wait for its decision.
-        has_rejection: Whether any request is rejected. A rejected replacement also rejects the old node's delete.
+        has_rejected_replacement: Whether a replacement is rejected. That also rejects the old node's delete.
         has_failed_write: Whether Infrahub has refused a write of this source.
     """
 
@@ -83,7 +84,7 @@ class PassFacts:
     needed: Set[str] = frozenset()
     undelivered: Set[str] = frozenset()
     has_older_request: bool = False
-    has_rejection: bool = False
+    has_rejected_replacement: bool = False
     has_failed_write: bool = False
 
 
@@ -101,12 +102,17 @@ class FalseVerdict(NamedTuple):
     detail: str
 
 
+def is_rejected_replacement(run: Run) -> bool:
+    """Return whether a person has rejected the run's request to replace an object that may only have been renamed."""
+    return run.approval is not None and run.approval.state == "rejected" and "similar_key" in run.approval.causes
+
+
 def build_conditions(facts: PassFacts) -> Mapping[Reason, Condition]:
     """Return when each reason is possible. A new member of ``Reason`` needs an entry here."""
     nothing: Set[str] = frozenset()
     failing = facts.existing if facts.has_failed_write else facts.in_doubt
     undecided = facts.existing - facts.deleted if facts.has_older_request else facts.waiting
-    refused = facts.renamed if facts.has_rejection else nothing
+    refused = facts.renamed if facts.has_rejected_replacement else nothing
     if facts.rejected:  # A delete is also skipped if it needs a rejected one.
         refused = facts.existing
     return {
