@@ -36,7 +36,7 @@ from ledger.audit.merged_runs import MergedRunCheck, WeakerRun, list_admissions
 from ledger.audit.refusals import Refusal, RefusedWrite, list_refusals, list_refused_writes
 from ledger.audit.verify import VerifyReport
 from ledger.core.principal import Principal
-from ledger.core.text import escape_text, format_count
+from ledger.core.text import escape_text, format_count, format_omitted
 from ledger.events.catalog import (
     EFFECT_LABELS,
     ApprovalRules,
@@ -518,7 +518,7 @@ def _create_environment() -> Environment:
         lstrip_blocks=True,
     )
     environment.filters |= {"value": partial(format_value, limit=None), "count": format_count}
-    environment.filters["settings_key"] = _get_settings_key
+    environment.filters |= {"omitted": format_omitted, "settings_key": _get_settings_key}
     environment.globals.update(label_equal_values=label_equal_values, setting_titles=_SETTING_TITLES)
     environment.globals.update(describe_source_edits=describe_source_edits, merge_source_edits=merge_source_edits)
     environment.globals.update(describe_setting=_describe_setting, effect_labels=EFFECT_LABELS)

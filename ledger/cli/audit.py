@@ -26,7 +26,7 @@ from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption,
 from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, shorten_timestamp, stderr, write_rows
 from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import format_count
+from ledger.core.text import format_count, format_omitted
 from ledger.events.catalog import Checkpoint
 
 KeyName = Annotated[str, typer.Argument(metavar="NAME", help="The key's name: letters, digits, '.', '-' and '_'.")]
@@ -143,7 +143,7 @@ def _print_problems(report: VerifyReport, prefix: str) -> None:
     for problem in report.problems:
         print_line(f"  {prefix}{problem}", "red")
     if omitted := report.problem_count - len(report.problems):
-        print_line(f"  {prefix}and {omitted:,} more", "red")
+        print_line(f"  {prefix}{format_omitted(omitted)}", "red")
     for sentence in report.describe_losses():  # It may explain a checkpoint that does not match.
         print_line(f"  {prefix}{sentence}", "yellow")
 

@@ -201,7 +201,12 @@ def join_examples(
         return text
     if last_separator is None:
         last_separator = separator
-    return f"{text}{last_separator}and {omitted:,} more"
+    return f"{text}{last_separator}{format_omitted(omitted)}"
+
+
+def format_omitted(count: int) -> str:
+    """Count the items that a truncated list does not show, as in "and 1,200 more"."""
+    return f"and {count:,} more"
 
 
 def join_reasons(reasons: Iterable[str]) -> str:

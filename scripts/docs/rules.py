@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
+from ledger.core.text import format_omitted
 from scripts.paths import ROOT
 
 CATALOG = ROOT / "scripts/docs/rules.toml"
@@ -167,7 +168,7 @@ def _format_row(rule: Rule, tests: list[RuleTest]) -> str:
 def _format_tests(tests: list[RuleTest], exemption: str | None) -> str:
     lines = [f"`{test.name}`" for test in tests[:MAX_LISTED_TESTS]]
     if len(tests) > MAX_LISTED_TESTS:
-        lines.append(f"and {len(tests) - MAX_LISTED_TESTS} more")
+        lines.append(format_omitted(len(tests) - MAX_LISTED_TESTS))
     if exemption:
         lines.append(f"*Not tested:* {exemption}")
     return "<br>".join(lines) or "–"

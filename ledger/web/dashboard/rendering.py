@@ -24,7 +24,7 @@ from ledger.app.tokens import Caller, Permission, redact_tokens
 from ledger.audit.changes import label_equal_values
 from ledger.audit.claims import label_claim
 from ledger.core.errors import format_sentence
-from ledger.core.text import escape_text, format_duration, shorten_text
+from ledger.core.text import escape_text, format_duration, format_omitted, shorten_text
 from ledger.database.errors import StoreError
 from ledger.events.catalog import strip_doubt
 from ledger.lifecycle.freezes import Freeze
@@ -317,6 +317,7 @@ def _create_environment() -> Environment:
     environment.tests["reference"] = is_reference
     environment.filters |= {
         "number": format_number,
+        "omitted": format_omitted,
         "timestamp": format_timestamp,
         "iso": format_iso,
         "duration": lambda seconds: PLACEHOLDER if seconds is None else format_duration(seconds),

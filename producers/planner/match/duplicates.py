@@ -232,11 +232,10 @@ def _build_duplicate_error(
 ) -> DestinationIdentityCollisionError:
     others = (other for other in group if other is not row)  # With wrong identifiers, there are thousands.
     listed = list(islice(others, MAX_LISTED_ROWS))
-    found = " and ".join(_describe_spelling(other, respelled) for other in listed)
-    locations = " and ".join(other.record.location for other in listed)
-    if unlisted := len(group) - 1 - len(listed):
-        found += f" and {unlisted} more"
-        locations += f" and {unlisted} more"
+    total = len(group) - 1
+    spellings = [_describe_spelling(other, respelled) for other in listed]
+    found = join_examples(spellings, total, " and ", last_separator=" ")
+    locations = join_examples([other.record.location for other in listed], total, " and ", last_separator=" ")
     return DestinationIdentityCollisionError(
         f"{row.label} has the same key ({', '.join(sorted(row.ref.identity))}) as {locations}.",
         checked=f"the key of {_describe_spelling(row, respelled)}",
