@@ -93,7 +93,14 @@ class FoundHistory:
 
 @dataclass(frozen=True, slots=True)
 class _FoundLink:
-    """A peer that an object of some kind was found to have gained or lost, and the object's value that shows it."""
+    """A link that an object was found to have gained or lost, such as the link from a port to its cable.
+
+    Attributes:
+        peer_id: The node at the other end of the link, such as the cable.
+        kind: The kind of the object, such as the port's kind.
+        found: The object's found value, which shows the gain or the loss.
+        is_change: Whether that value is a change, rather than an adopted value.
+    """
 
     peer_id: str
     kind: str
@@ -435,11 +442,8 @@ async def _find_at_other_ends(
     fields = _select_lists_without_baseline(ends, nodes, written_links, replays)
     if not fields:
         return []
-    peer_kinds: set[str] = set()
-    for node_id, names in fields.items():
-        for name in names:
-            peer_kinds.update(ends.get_reverse_fields(nodes[node_id].kind, name))
-    peer_ids = await ledger.links.read_linking_nodes(binding_ids, fields.keys(), peer_kinds)
+
+    peer_ids = await ledger.links.read_linking_nodes(binding_ids, fields.keys(), _list_peer_kinds(ends, nodes, fields))
     all_peer_ids: set[str] = set().union(*peer_ids.values())
     peer_replays = await _replay_objects(ledger, binding_id, all_peer_ids, at)
     found_links = _group_by_other_end(ends, nodes, fields, peer_replays.values())
@@ -491,6 +495,14 @@ def _select_lists_without_baseline(
     return dict(fields)
 
 
+def _list_peer_kinds(ends: LinkEnds, nodes: Mapping[str, Node], fields: Mapping[str, Set[str]]) -> set[str]:
+    peer_kinds: set[str] = set()
+    for node_id, names in fields.items():
+        for name in names:
+            peer_kinds.update(ends.get_reverse_fields(nodes[node_id].kind, name))
+    return peer_kinds
+
+
 def _group_by_other_end(
     ends: LinkEnds, nodes: Mapping[str, Node], fields: Mapping[str, Set[str]], replays: Iterable[_ObjectReplay]
 ) -> dict[_End, list[_FoundLink]]:
@@ -540,9 +552,15 @@ class _PeerList:
 
         # The found value stays current after a later change to one of its links. Otherwise the list's last write, which
         # is older, would seem to be current.
-        peers = await self._read_peers(latest.position)
+        peers = await self._read_current_peers(latest.position, reverse_writes, at)
+        history.current[self.field] = self._build_value(latest, peers)
+        return history
+
+    async def _read_current_peers(self, found_at: int, reverse_writes: Sequence[ReverseWrite], at: int) -> set[str]:
+        """Return the peers at the position ``found_at``, with the later writes and deletes up to ``at`` applied."""
+        peers = await self._read_peers(found_at)
         for reverse in reverse_writes:
-            if not reverse.write.confirmed or reverse.write.position <= latest.position:
+            if not reverse.write.confirmed or reverse.write.position <= found_at:
                 continue
             if reverse.is_linked:
                 peers.add(reverse.peer.key)
@@ -551,8 +569,7 @@ class _PeerList:
         for peer in await self.ledger.history.list_nodes([self.binding_id], peers):
             if peer.deleted_position is not None and peer.deleted_position <= at:
                 peers.discard(peer.key)
-        history.current[self.field] = self._build_value(latest, peers)
-        return history
+        return peers
 
     def _was_deleted_before(self, position: int) -> bool:
         if self.node.binding_id != self.binding_id or self.node.deleted_position is None:
