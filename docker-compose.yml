@@ -154,6 +154,8 @@ services:
   topics:
     <<: *ledger
     command: [kafka, init]
+    environment:
+      APPLY_LEDGER_KAFKA__BROKERS: kafka:9092
     volumes:
       - *syncs
     env_file:

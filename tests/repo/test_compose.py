@@ -57,6 +57,10 @@ def test_topics_are_created_from_the_settings_file_of_the_worker() -> None:
     assert syncs in SERVICES["topics"]["volumes"]
 
 
+def test_topics_are_created_without_the_credentials_for_the_database_and_infrahub() -> None:
+    assert SERVICES["topics"]["environment"].keys().isdisjoint({"PGPASSWORD", "INFRAHUB_API_TOKEN"})
+
+
 @pytest.mark.parametrize("variable", ["APPLY_LEDGER_CHECKPOINT_KEYS", "APPLY_LEDGER_CHECKPOINT_DIR"])
 def test_only_the_worker_has_the_writable_volumes_for_checkpoints(variable: str) -> None:
     folder = SERVICES["worker"]["environment"][variable]
