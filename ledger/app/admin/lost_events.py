@@ -19,6 +19,7 @@ from ledger.app.lookup import parse_url_option
 from ledger.app.runs.submit import validate_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, NotFoundError, UnavailableError, UsageError
+from ledger.core.text import join_reasons
 from ledger.events.catalog import LossAccepted
 from ledger.store.ledger import Ledger
 from ledger.store.lost_events import KnownHead, select_highest
@@ -109,10 +110,10 @@ async def accept_losses(
         warn(topic.message)
     heads = [head for head in losses.heads if _is_selected(context, head.binding, url, branch)]
     if not heads:
-        next_action = "check --url and --branch, or run this in the folder of the command that noticed the loss"
+        advice = ["check --url and --branch, or run this in the folder of the command that noticed the loss"]
         if losses.unchecked_topics:
-            next_action = "run this again with the [kafka] settings of a worker, while the brokers are reachable"
-        raise NotFoundError("No log is known to have lost events.", next_action=next_action)
+            advice.append("to check Kafka too, use the [kafka] settings of a worker while the brokers are reachable")
+        raise NotFoundError("No log is known to have lost events.", next_action=join_reasons(advice))
     highest = select_highest(heads)
     if confirm is not None and not confirm(highest):
         return []
