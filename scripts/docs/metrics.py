@@ -28,7 +28,8 @@ Alert on the latter, as the example rule `ApplyLedgerRunRefused` does.
 
 A run counts there if its refusal has any code other than `StalePlanError`, `OwnershipConflictError`,
 `ProposalOpenError` and `StoppedBeforeStartError`. A plan that was altered after its commit, or that leaves its source's
-scope, therefore counts even if it is also stale. The run keeps counting after it is resumed.
+scope, therefore counts even if it is also stale. So does a plan that a [freeze](../how-to/freeze.md) has refused,
+because somebody must resume or repeat it after the freeze. A run keeps counting after it is resumed.
 
 A plan that only conflicts with the ownership of another source does not count, because the writer cannot tell it from a
 plan that was overtaken by that source.

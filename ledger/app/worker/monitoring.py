@@ -172,7 +172,7 @@ METRICS = {
     "runs_refused_unexpectedly": MetricType(
         "gauge",
         _BINDING,
-        "Runs that were ever refused for a reason other than a stale plan or an open Proposed Change.",
+        "Runs that were ever refused, except because of a stale plan, an open Proposed Change or an operator's `stop`.",
     ),
     "writes_in_doubt": MetricType(
         "gauge",
