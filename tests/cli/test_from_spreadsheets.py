@@ -15,6 +15,7 @@ import yaml
 
 from producers.scaffold.schema import apply_extension
 from scripts.paths import ROOT
+from scripts.servers.sandbox.server import add_schema_ids
 from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine
 from tests.support.harness.tutorials import check_output, list_blocks, list_commands
 from tests.support.servers.sandbox import RunningSandbox
@@ -50,19 +51,32 @@ def follow_tutorial(cli: CommandLine) -> list[str]:
     return outputs
 
 
+def check_found_cable_end(cli: CommandLine) -> None:
+    """Move C-001 back in both Infrahub and the sheet, and check that ``blame`` of the cable names its present port."""
+    cable, router_port, switch_port = (
+        cli.read(0, "blame", name)[0]["node"]["node_id"] for name in ("C-001", "rtr01 / Gi0/1", "dist01 / Gi0/1")
+    )
+    cli.sandbox.store.update(cable, {"terminations": [router_port, switch_port]})
+    sheet = cli.folder / "inventory/cables.csv"
+    sheet.write_text(sheet.read_text().replace("dist01,Gi0/2", "dist01,Gi0/1"))
+    cli.expect(0, "sync", "--yes")
+    assert "dist01 / Gi0/1" in cli.expect(0, "blame", "C-001")
+
+
 def test_tutorial_prints_what_it_shows_without_internal_terms(cli: CommandLine, private_cli_database: Path) -> None:
     extension = _EXAMPLE / "cable-labels.yml"
     assert f"--extension {extension.relative_to(ROOT)}" in (ROOT / "Makefile").read_text()
     schema = apply_extension(json.loads(SCHEMA.read_bytes()), yaml.safe_load(extension.read_text()))
     shutil.copytree(_EXAMPLE, cli.folder, dirs_exist_ok=True)
 
-    with RunningSandbox(schema, token=TOKEN) as sandbox:
+    with RunningSandbox(add_schema_ids(schema), token=TOKEN) as sandbox:
         cli = replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database)
         outputs = follow_tutorial(cli)
         assert sandbox.store.count("DcimDevice") == 3
         assert sandbox.store.count("DcimCable") == 2
         for command in ("status", "history", "history dist01", "history sw02", "sync -h", "status -h", "history -h"):
             outputs.append(cli.expect(0, *command.split()))
+        check_found_cable_end(cli)
 
     lines = "".join(outputs).splitlines()
     assert [line for line in lines if _INTERNAL_TERM.search(line)] == []

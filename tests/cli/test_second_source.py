@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from scripts.paths import ROOT
+from scripts.servers.sandbox.server import add_schema_ids, load_schema_document
 from tests.support.harness.cli import SCHEMA, SYNC, TOKEN, CommandLine, make_tags
 from tests.support.harness.tutorials import check_output, list_blocks, list_commands
 from tests.support.servers.sandbox import RunningSandbox
@@ -25,7 +26,7 @@ _EVENT = re.compile(r"^ *(\d+)  .*?([a-z]+\.[a-z]+)", re.MULTILINE)  # The posit
 @pytest.fixture
 def newcomer(cli: CommandLine, private_cli_database: Path) -> Iterator[CommandLine]:
     """Yield the command line with an Infrahub and a ledger that know no source yet."""
-    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+    with RunningSandbox(add_schema_ids(load_schema_document(SCHEMA)), token=TOKEN) as sandbox:
         yield replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database)
 
 
@@ -74,7 +75,7 @@ def test_each_step_of_one_device_records_the_events_that_its_tutorial_shows(newc
             waiting_run = newcomer.read(7, *arguments)["held_run"]["run_id"]
         else:
             newcomer.expect(0, *arguments)
-    assert events[-1] == ("45", "run.applied")
+    assert events[-1] == ("50", "run.applied")
 
 
 def test_pass_names_three_rows_without_an_object_and_status_leads_to_all(cli: CommandLine) -> None:

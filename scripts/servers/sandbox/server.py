@@ -5,8 +5,10 @@ from __future__ import annotations
 import json
 import signal
 import socket
+import uuid
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +42,22 @@ def load_schema_document(path: Path) -> Mapping[str, Any]:
     return document
 
 
+def add_schema_ids(document: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Return a copy of a schema document in which the kinds without an id, and their fields, have ids.
+
+    A real Infrahub gives every kind an id. The ledger records the relationships of a kind only if the kind has one.
+    """
+    result = deepcopy(dict(document))
+    for kind in result.get("nodes", ()):
+        if kind.get("id"):
+            continue
+        kind_id = uuid.uuid5(uuid.NAMESPACE_OID, f"{kind.get('namespace')}{kind.get('name')}")
+        kind["id"] = str(kind_id)
+        for field in [*kind.get("attributes", ()), *kind.get("relationships", ())]:
+            field["id"] = str(uuid.uuid5(kind_id, field["name"]))
+    return result
+
+
 def serve(
     host: str,
     port: int,
@@ -65,7 +83,7 @@ def serve(
     document = load_schema_document(schema_path)
     for extension in extensions:
         document = apply_extension(document, read_yaml_document(extension))
-    sandbox = create_app(document, token=token, seed=seed)
+    sandbox = create_app(add_schema_ids(document), token=token, seed=seed)
     if is_announced:
         sandbox.more_info = {"sandbox": True}
     if further_token:
