@@ -747,12 +747,17 @@ class FolderHistory:
     def _check_reasons_for_staying(self, status: SyncStatus, objects: Mapping[Key, Stored]) -> None:
         """Check that the status gives a true reason for each object that has left the sheets, but is in Infrahub."""
         unlisted = {switch.key for switch in self.switches if not switch.is_listed}
+        with_row = set(self._build_wanted())
         for switch in self.switches:
+            # The excluded row of a retired switch excludes the rows of its ports only if both have the same name.
+            if switch.status == "Decom" and "Hostname" in switch.faults:
+                unlisted.add(switch.key)
+                with_row.update(Key("port", port, switch.number) for port in switch.ports)
             # The address of a retired switch names eth0. If no excluded row has that name, the reference still counts.
             if switch.status == "Decom" and switch.has_address and "Port" in switch.faults:
                 unlisted.update([switch.key, Key("port", "eth0", switch.number)])
         kept = set()
-        for key in objects.keys() - self._build_wanted():
+        for key in objects.keys() - with_row:
             stored = objects[key]
             if key in unlisted:
                 is_named = any(stored.fields.get("name", key.name) in warning for warning in status.warnings)
