@@ -301,6 +301,10 @@ class CampusHistory(FolderHistory):
         site = self._take_snapshot().site
         return site is not None and site[1] != self.campus.site_name
 
+    def _can_create_switches(self) -> bool:
+        """Return whether the site has its wanted name. A new switch depends on that name, even if it is rejected."""
+        return not self._is_site_undecided()
+
     def _may_request_outlive_row(self) -> bool:
         """Return whether a removed switch may be left alone, as it is until the rename of its site is decided."""
         return self._was_site_undecided or super()._may_request_outlive_row()
@@ -337,9 +341,9 @@ class CampusHistory(FolderHistory):
             elif cable not in wanted or has_renamed_end:
                 renamed.add(node_id)
                 if has_renamed_end or cable.port_ids in wanted_ends:
-                    waiting_ports.update(left.intersection(cable.port_ids))
+                    waiting_ports.update(cable.port_ids - facts.with_row)
 
-        # If the port of a renamed cable has no row, the port waits with the cable, and so does a retired switch.
+        # If the port of a renamed cable has no good row, the port waits with the cable, and so does a retired switch.
         waiting_numbers = {key.switch for key, stored in objects.items() if stored.node_id in waiting_ports}
         waiting = {stored.node_id for key, stored in objects.items() if key.switch in waiting_numbers}
         renamed |= waiting

@@ -500,7 +500,7 @@ class FolderHistory:
         self.rejected_names.update(switch.name for switch in renamed)
         await self.sync()
         assert node_ids <= set(self._nodes), "A rejection has led to a delete."
-        if any(not switch.faults for switch in renamed):
+        if any(not switch.faults for switch in renamed) and self._can_create_switches():
             assert await self._list_waiting(), "No replacement was offered after a rejected rename."
 
     async def _list_waiting(self) -> list[Run]:
@@ -643,17 +643,22 @@ class FolderHistory:
         )
 
     def _find_replaced_under_old_name(self, faulty: Sequence[Switch]) -> set[str]:
-        """Return the replaced switches whose old name is still in the sheet of ports or addresses, with their ports."""
-        old_names: set[str] = set()
+        """Return the replaced switches that the sheet of ports or addresses still names, with their ports.
+
+        A link also finds a switch by a name that the switch had before an approved rename.
+        """
+        numbers = set()
         for switch in faulty:
-            old_names.update(text for column, text in switch.faults.items() if column in ("Switch", "Device"))
+            for column in ("Switch", "Device"):
+                if switch.faults.get(column, "").endswith(f"-{switch.number}"):  # A typo has no such ending.
+                    numbers.add(switch.number)
         node_ids = set()
         for node_id in self.replaced_ids & self._nodes.keys():
             node = device = self._nodes[node_id]
             if node.kind.name == "InterfacePhysical":
                 (device_id,) = node.peer_ids(node.kind.ends["device"].slot)
                 device = self._nodes[device_id]
-            if device.values.get("name") in old_names:
+            if device.kind.name == "DcimDevice" and read_number(device.values["name"]) in numbers:
                 node_ids.add(node_id)
         return node_ids
 
@@ -671,6 +676,9 @@ class FolderHistory:
         errors = [f"{keys.get(node_id, node_id)} {detail}." for node_id, detail in iter_false_verdicts(facts, plans)]
         assert not errors, "\n".join(errors)
         self.situations.update(list_reasons(plans))
+
+    def _can_create_switches(self) -> bool:
+        return True
 
     def _may_request_outlive_row(self) -> bool:
         """Return whether a row cannot be identified. It may be the row that a waiting request is about."""
@@ -766,6 +774,8 @@ class FolderHistory:
             else:
                 assert stored.node_id in self.kept.listed, f"{key} stays, but no rejection has kept it."
                 kept.add(stored.node_id)
-        assert list(self.kept.iter_false_counts(status.kept_by_run, kept)) == []
+        # A kept rack does not return with its switch if the switch's row says "TBD" instead of naming the rack.
+        may_stay = (self.kept.listed - self.kept.protected) & {stored.node_id for stored in objects.values()}
+        assert list(self.kept.iter_false_counts(status.kept_by_run, kept, may_stay=may_stay)) == []
         if kept:
             self.situations["in sync with kept objects"] += 1

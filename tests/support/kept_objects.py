@@ -117,13 +117,20 @@ class KeptObjects:
         """Record that a rejection was lifted. Another rejection may still keep some of its objects."""
         self.entries = frozenset(entry for entry in self.entries if entry.run_id != run_id)
 
-    def iter_false_counts(self, kept_by_run: Mapping[str, int], staying: Set[str]) -> Iterator[str]:
-        """Yield how a status misreports the kept objects. ``staying`` has the listed nodes that are in Infrahub."""
+    def iter_false_counts(
+        self, kept_by_run: Mapping[str, int], staying: Set[str], *, may_stay: Set[str] = frozenset()
+    ) -> Iterator[str]:
+        """Yield how a status misreports the kept objects.
+
+        ``staying`` has the listed nodes that are in Infrahub. The status may also count the nodes in ``may_stay``,
+        which have returned only in unreadable rows.
+        """
+        possible = staying | may_stay
         total = sum(kept_by_run.values())
-        if total != len(staying):
+        if not len(staying) <= total <= len(possible):
             yield f"it counts {total} kept objects instead of {len(staying)}"
         for run_id, count in kept_by_run.items():
-            kept = staying & {entry.node_id for entry in self.entries if entry.is_kept and entry.run_id == run_id}
+            kept = possible & {entry.node_id for entry in self.entries if entry.is_kept and entry.run_id == run_id}
             if count > len(kept):
                 yield f"it says that run {run_id} keeps {count} objects, but that run keeps only {len(kept)} of them"
 
