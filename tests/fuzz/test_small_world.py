@@ -52,8 +52,16 @@ async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_e
         "remove sw1; reject; label; remove L1/cables",
         "remove sw1; reject; restore sw1/ports; repatch C3",
         "remove sw1; reject; repatch C2; reject",
+        "remove sw1 sw3; keep sw3; restore sw1/addresses; repatch C3",
+        "remove sw1 sw3; keep X2; remove sw2; keep 10.0.0.1/24; approve; keep C1",
     ],
-    ids=["unconfirmed rename of a kept cable", "blocked delete of a kept type", "rejected re-patch"],
+    ids=[
+        "unconfirmed rename of a kept cable",
+        "blocked delete of a kept type",
+        "rejected re-patch",
+        "re-patch beside a blocked delete",
+        "undecided cable of a switch that waits for its site",
+    ],
 )
 async def test_longer_history_keeps_its_objects_and_comes_back_in_sync(tmp_path: Path, history: str) -> None:
     async with open_world(tmp_path, Rules.README) as world:

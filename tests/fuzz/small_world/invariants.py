@@ -117,7 +117,10 @@ def check_rejection(request: Request, only: Collection[str], kept: Set[str], bef
     ``only`` has the objects that the person has named, and ``kept`` those that her rejection keeps.
     """
     waiting = {name for later in after.requests for name in later.deletes}
-    if forgotten := (set(request.deletes) & after.ids.keys()) - after.kept.protected - waiting:
+    forgotten = (set(request.deletes) & after.ids.keys()) - after.kept.protected - waiting
+    if after.requests:  # A cable is asked about with its switch, whose delete may wait for the remaining request.
+        forgotten -= find_parts(_list_postponed_switches(before) - waiting - after.kept.protected, after.links)
+    if forgotten:
         raise ViolationError(Invariant.KEEPS_ONLY_THE_CHOSEN, f"No request asks about {_join(forgotten)}.")
 
     other_runs = {other.run_id for other in before.requests} - {request.run_id}
@@ -134,6 +137,22 @@ def check_rejection(request: Request, only: Collection[str], kept: Set[str], bef
             blocks_new_cable = name in CABLE_ENDS and later.creates_cable and not is_declined
             if not (needs_removed_object or blocks_new_cable):
                 raise ViolationError(Invariant.ASKS_ONCE, f"A request asks about {name} again: {later}.")
+
+
+def _list_postponed_switches(state: State) -> set[str]:
+    """Return the switches that have left the sheets together with a site whose delete waits for another switch's.
+
+    If sw2 is removed while the delete of sw3 waits, their site is removed too. The delete of the site depends on the
+    delete of sw3, and a switch stays as long as the delete of its site waits.
+    """
+    requested = {name for request in state.requests for name in request.deletes}
+    removed = state.ids.keys() & (list_dropped(state.rows) - list_mentioned(state.rows))
+    waiting_places = (find_referents(requested, state.links) & removed) - requested
+    postponed = set()
+    for switch in removed.intersection(SWITCHES) - requested:
+        if not waiting_places.isdisjoint(state.links[switch]["location"]):
+            postponed.add(switch)
+    return postponed
 
 
 def check_recovery(first: State, last: State) -> None:
@@ -161,9 +180,22 @@ def check_repatch(cable: str, repatched: State, approved: State) -> None:
     ports = {f"{switch}:eth0" for switch in CABLE_ENDS[cable]}
     if approved.links.get(cable) != {"connected_endpoints": ports}:
         raise ViolationError(Invariant.REPATCHES, f"{cable} has not arrived, and the sync is {approved.status}.")
-    has_broken_reference = not list_mentioned(approved.rows) <= approved.ids.keys() | list_described(approved.rows)
-    if approved.status != "in_sync" and not has_broken_reference:
+    is_explained = approved.status == "problems" and _has_problem_in_sheets(approved)
+    if approved.status != "in_sync" and not is_explained:
         raise ViolationError(Invariant.REPATCHES, f"{cable} has arrived, but the sync is {approved.status}.")
+
+
+def _has_problem_in_sheets(state: State) -> bool:
+    """Return whether a row refers to an object that has no row, and that is missing or blocks a delete.
+
+    For example, sw1 stays while a row refers to it. Its device type has left the sheets, but cannot be deleted.
+    """
+    mentioned = list_mentioned(state.rows)
+    without_row = mentioned - list_described(state.rows)
+    if not without_row <= state.ids.keys():
+        return True
+    to_delete = list_dropped(state.rows) - mentioned - state.kept.protected
+    return not to_delete.isdisjoint(find_referents(without_row, state.links))
 
 
 def _join(names: Iterable[str]) -> str:
