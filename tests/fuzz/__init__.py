@@ -17,6 +17,8 @@ decisions. If a check fails, the site is run alone, and every step that the fail
 
 * ``inventory`` has the rows of a site, and the edits that people make to them.
 * ``manual_edits`` has the edits that people make in Infrahub instead.
+* ``nodes`` has what Infrahub holds, in forms that can be compared with the rows.
+* ``manual_work`` records what people have entered there, and which of their edits they have kept.
 * ``steps`` invents the histories of a seed.
 * ``trial`` runs them through the product.
 * ``reviews`` reads what a request shows.

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -18,10 +18,24 @@ from ledger.lifecycle.run import Run
 from ledger.plan.records import list_references
 from ledger.plan.split import find_reachable
 from ledger.store.syncs import SyncStatus
-from tests.fuzz.inventory import CABLE, DEVICE, ENDS, IDS_PER_SITE, KINDS, LISTS, PARENT_LINKS, Row
+from tests.fuzz.inventory import CABLE, DEVICE, ENDS, IDS_PER_SITE, KINDS, LISTS, PARENT_LINKS
+from tests.fuzz.manual_work import ManualWork
+from tests.fuzz.nodes import (
+    Fact,
+    Node,
+    Nodes,
+    Rows,
+    list_changed_fields,
+    list_node_entries,
+    list_node_facts,
+    list_row_entries,
+    list_row_facts,
+)
 from tests.fuzz.reviews import Key, Review, ShownFields
 from tests.support.kept_objects import KeptObjects
 from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts
+
+_MIN_LARGE_PRUNE = 5
 
 
 class Allowance(Enum):
@@ -47,8 +61,8 @@ class Allowance(Enum):
         " hand, and only the write would notice that, which is a known limit."
     )
     SUPPLIED_VALUE = (
-        "A blank clears a value that a person entered in an empty field. A row has had the same value since, although"
-        " no pass with that row ended in sync."
+        "A value that a person entered goes without a decision. A row has had the same value since, although no pass"
+        " with that row ended in sync, or she has only put the source's value back."
     )
     KEPT_OBJECT = "A sync is in_sync although an object has no row. The person has kept it by rejecting a request."
     ASKED_AGAIN = (
@@ -60,35 +74,6 @@ class Allowance(Enum):
         " it and has said who kept objects."
     )
     VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
-
-
-@dataclass(frozen=True)
-class Node:
-    """An object in Infrahub. ``links`` has the node ids of the peers in each mapped link."""
-
-    kind: str
-    row_id: int
-    values: Mapping[str, Any]
-    links: Mapping[str, frozenset[str]]
-
-    @property
-    def fields(self) -> Mapping[str, Any]:
-        """The values and the links."""
-        return {**self.values, **self.links}
-
-
-Nodes = Mapping[str, Node]
-"""The objects in Infrahub, by node id."""
-Rows = Mapping[int, Row]
-"""The exported rows of all sites, by row id."""
-
-
-class Fact(NamedTuple):
-    """One field of one object, in a form that rows and nodes share. A link is the row ids of its peers."""
-
-    row_id: int
-    field: str
-    value: Any
 
 
 class Requests(NamedTuple):
@@ -107,38 +92,20 @@ class Failure(NamedTuple):
     site: int | None
 
 
-def list_node_facts(nodes: Nodes) -> Counter[Fact]:
-    facts: Counter[Fact] = Counter()
-    for node in nodes.values():
-        for name, value in node.values.items():
-            facts[Fact(node.row_id, name, value)] += 1
-        for name, peers in node.links.items():
-            facts[Fact(node.row_id, name, tuple(sorted(nodes[peer].row_id for peer in peers)))] += 1
-    return facts
-
-
-def list_row_facts(rows: Rows) -> Counter[Fact]:
-    facts: Counter[Fact] = Counter()
-    for row_id, row in rows.items():
-        for name, value in row.fields.items():
-            facts[Fact(row_id, name, tuple(sorted(value)) if isinstance(value, list) else value)] += 1
-    return facts
-
-
 class Checks:
     """Collects the first failure of each site, and counts the allowances that were used."""
 
     def __init__(self, first_rows: Rows, *, exempts_cables: bool) -> None:
         self.failures: dict[int | None, Failure] = {}
         self.allowances: Counter[Allowance] = Counter()
+        self.manual_work = ManualWork()
+        self._entered = self.manual_work.entered
+        self._set_by_hand = self.manual_work.set_by_hand
         self._exempts_cables = exempts_cables
         self._rows = first_rows  # As the last pass of each source has read them.
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
         self._kept = KeptObjects()
-        self._set_by_hand: dict[tuple[str, str], Any] = {}  # The last manual edit, by node id and field.
-        self._filled_in: set[tuple[str, str]] = set()  # The attributes that were empty until a person set them.
-        self._maybe_supplied: set[tuple[str, str]] = set()  # Those of them whose value a row has had too.
 
     def fail(self, check: str, detail: object, row_id: int | None = None) -> None:
         site = None if row_id is None else row_id // IDS_PER_SITE
@@ -159,12 +126,54 @@ class Checks:
     def check_pass(self, source: str, rows: Rows, before: Nodes, after: Nodes) -> None:
         """Check that a pass has deleted nothing, and has left whole what the sources have dropped."""
         self._note_rows(source, rows, before)
+        self._check_entered_values(before, after)
         dropped = self._find_dropped(before, after)
         self._kept.note_rows(before.keys() - dropped)
         for node_id in sorted(before.keys() - after.keys()):
             self._check_delete_by_pass(node_id, before, dropped)
         self._check_writes(before, after)
-        self._note_supplied_values(after)
+        self._check_large_prune(source, before, after)
+        self._check_ports_beside_dropped_cables(source, after, dropped)
+
+    def _check_large_prune(self, source: str, before: Nodes, after: Nodes) -> None:
+        """Check that a pass has not pruned five or more cables, if those are over a tenth of the source's cables."""
+        cables = {key for key, node in before.items() if node.kind == CABLE and self._sources[node.row_id] == source}
+        pruned = [key for key in cables - after.keys() if not self._may_be_replaced(before[key], before)]
+        if len(pruned) >= _MIN_LARGE_PRUNE and 10 * len(pruned) > len(cables):
+            self.fail("a large prune waits", f"a pass has deleted {len(pruned)} of {len(cables)} cables")
+
+    def _may_be_replaced(self, cable: Node, nodes: Nodes) -> bool:
+        """Return whether a row wants one of the ports of a cable, or a new row describes one of them."""
+        ports = {nodes[port].row_id for port in cable.links[ENDS]}
+        is_wanted = any(not ports.isdisjoint(row.fields.get(ENDS, ())) for row in self._rows.values())
+        return is_wanted or not ports.isdisjoint(self._reentered)
+
+    def _check_ports_beside_dropped_cables(self, source: str, nodes: Nodes, dropped: Set[str]) -> None:
+        """Check that a new MTU has arrived at each port of a cable whose delete waits or was rejected.
+
+        The change may wait if the port or its switch differs from its row in another way too, or was edited by hand.
+        """
+        differing = list_row_facts(self._rows) - list_node_facts(nodes)
+        with_other_change = {fact.row_id for fact in differing if fact.field != "mtu"}
+        edited = {node_id for node_id, _ in self._set_by_hand}
+        for cable in dropped & nodes.keys():
+            for port_id in nodes[cable].links.get(ENDS, frozenset()) - dropped - edited:
+                port = nodes[port_id]
+                row = self._rows[port.row_id]
+                if row.source != source or not with_other_change.isdisjoint([port.row_id, *row.fields["device"]]):
+                    continue
+                if row.fields["mtu"] != port.values["mtu"]:
+                    self.fail("a dropped cable does not freeze its port", "the MTU has not arrived", port.row_id)
+
+    def check_questions(self, review: Review, nodes: Nodes) -> None:
+        """Check that a new request is about manual edits or entered values only where somebody has made an edit."""
+        for node_id, node_ids in review.about_edits.items():
+            node, concerned = nodes[node_id], node_ids
+            if node.kind == CABLE:  # It may need a port into which somebody has plugged another cable.
+                site = node.row_id // IDS_PER_SITE
+                concerned = {key for key, other in nodes.items() if other.row_id // IDS_PER_SITE == site}
+            if self._entered.is_needless_question(concerned):
+                self.fail("only people make manual edits", f"a request says so of this {node.kind}", node.row_id)
 
     def check_verdicts(
         self, source: str, plans: Sequence[Verdicts], before: Nodes, after: Nodes, requests: Requests
@@ -186,7 +195,7 @@ class Checks:
             prunes=True,
             kept=self._kept.listed,
             rejected=requests.rejected,
-            needed=self._find_peers_of_unsynced_switches(source, before),
+            needed=self._find_peers_of_unsynced_switches(source, before) | self._find_peers_linked_by_hand(before),
             has_older_request=requests.has_older_request,
         )
         for node_id, detail in iter_false_verdicts(facts, plans):
@@ -208,6 +217,10 @@ class Checks:
                 peers.update(*node.links.values())
         return peers
 
+    def _find_peers_linked_by_hand(self, nodes: Nodes) -> set[str]:
+        """Return the nodes to which a person has linked another node. Such a link stays, and so must its peer."""
+        return {entry.value for entry in self._entered.present if entry.field in nodes[entry.node_id].links}
+
     def check_in_sync(self, source: str, rows: Rows, nodes: Nodes) -> None:
         """Check that the objects of a source equal its rows, apart from the values and objects that people keep."""
         own_rows = {row_id: row for row_id, row in rows.items() if row.source == source}
@@ -216,11 +229,10 @@ class Checks:
             if node.row_id not in rows and node_id not in self._kept.listed:
                 detail = f"no rejection has kept this {node.kind}"
                 self.fail("in_sync leaves only kept objects without a row", detail, node.row_id)
-        found = list_node_facts(self._omit_kept_objects(own_rows, own_nodes))
-        self.require_equal("in_sync is true", found, self.list_wanted_facts(own_rows, own_nodes))
-        kept = self.find_kept_values(own_rows, own_nodes)
-        supplied = {(node_id, name) for node_id, name in self._filled_in - kept if node_id in own_nodes}
-        self._filled_in -= supplied
+        own_nodes = dict(self._omit_kept_objects(own_rows, own_nodes))
+        wanted = self.manual_work.list_wanted_facts(own_rows, own_nodes)
+        self.require_equal("in_sync is true", list_node_facts(own_nodes), wanted)
+        self._entered.note_synced_values(list_row_entries(own_rows, own_nodes))
 
     def check_kept_count(self, status: SyncStatus, nodes: Nodes) -> None:
         """Check that a sync which is in sync reports each kept object, under a request that has listed the object."""
@@ -230,24 +242,6 @@ class Checks:
                 staying.add(node_id)
         for detail in self._kept.iter_false_counts(status.kept_by_run, staying):
             self.fail("status counts the kept objects", detail)
-
-    def find_kept_values(self, rows: Rows, nodes: Nodes) -> set[tuple[str, str]]:
-        """Return the node id and the name of each attribute that a person has filled in, and whose row is blank."""
-        kept = set()
-        for node_id, name in self._filled_in:
-            row = rows.get(nodes[node_id].row_id) if node_id in nodes else None
-            if row is not None and row.fields[name] is None:
-                kept.add((node_id, name))
-        return kept
-
-    def list_wanted_facts(self, rows: Rows, nodes: Nodes) -> Counter[Fact]:
-        """Return the facts of some rows, with the kept values in place of their blanks."""
-        facts = list_row_facts(rows)
-        for node_id, name in self.find_kept_values(rows, nodes):
-            row_id = nodes[node_id].row_id
-            del facts[Fact(row_id, name, None)]
-            facts[Fact(row_id, name, self._set_by_hand[node_id, name])] += 1
-        return facts
 
     def _omit_kept_objects(self, rows: Rows, nodes: Nodes) -> Nodes:
         """Return some nodes without the kept objects, and without the links to them."""
@@ -272,7 +266,7 @@ class Checks:
             detail = f"a pass has deleted this {node.kind}"
             self.fail("only an approval deletes a kept object or its part", detail, node.row_id)
         if node_id in self._kept.undecided:
-            self.fail("a delete that left a request needs an approver", "a pass has made it", node.row_id)
+            self.fail("a delete that left a request needs a decision", "a pass has made it", node.row_id)
         is_dropped_cable = node.kind == CABLE and node_id in dropped
         if not (self._exempts_cables and is_dropped_cable):
             self.fail("only an approval deletes", f"a pass has deleted this {node.kind}", node.row_id)
@@ -310,6 +304,8 @@ class Checks:
 
     def check_approval(self, review: Review, before: Nodes, after: Nodes) -> None:
         """Check that an approval has written only what its review showed."""
+        self._entered.note_decision(filter(review.shows_loss, self._entered.present))
+        self._check_entered_values(before, after)
         self._check_writes(before, after)
         check = "an approval writes only what it showed"
         deleted = before.keys() - after.keys()
@@ -321,7 +317,7 @@ class Checks:
             if node_id in before:
                 shown = review.updates.get(node_id, {})
                 cut_peers = {peer_id for peer_id in deleted if node_id in review.deletes.get(peer_id, ())}
-                changed = _list_changed_fields(before[node_id], node, cut_peers)
+                changed = list_changed_fields(before[node_id], node, cut_peers)
             else:
                 shown = review.creates.get(_build_key(node, after), {})
                 changed = [name for name, value in node.fields.items() if value]
@@ -352,6 +348,10 @@ class Checks:
         ``only`` has the node ids that the person has named, and ``remainder`` shows the changes that still wait.
         """
         self.require_equal("a rejection writes nothing", list_node_facts(after), list_node_facts(before))
+        refused = []
+        for node_id in review.updates.keys() - remainder.updates.keys():
+            refused += [(node_id, name) for name in review.updates[node_id]]
+        self.manual_work.note_rejection(refused, self._rows, before)
         links = {node_id: node.links for node_id, node in before.items()}
         deletes, waiting = review.deletes.keys() & before.keys(), remainder.deletes.keys()
         kept = self._kept.note_rejection(run_id, deletes, links, only=only, remainder=waiting)
@@ -359,6 +359,7 @@ class Checks:
             self.fail("a rejection by name spares what it keeps", "it still waits", before[node_id].row_id)
 
     def note_lifted_rejections(self) -> None:
+        self.manual_work.note_lifted_rejections()
         self._kept = KeptObjects()
 
     # After each pass and each approval
@@ -370,18 +371,24 @@ class Checks:
             if node.row_id in self._rows and new_ids.get(node.row_id) != node_id:
                 self.fail("a row keeps its node", "its node was deleted, or has another row", node.row_id)
             if node_id in after:
-                self._check_values(node_id, node, after[node_id])
                 self._check_links(node_id, before, after, dropped)
 
-    def _check_values(self, node_id: str, before: Node, after: Node) -> None:
-        for name, value in after.values.items():
-            if (node_id, name) not in self._filled_in or value == before.values[name]:
-                continue
-            self._filled_in.remove((node_id, name))
-            if value is None and (node_id, name) in self._maybe_supplied:
+    def _check_entered_values(self, before: Nodes, after: Nodes) -> None:
+        self._entered.note_source_values(list_row_entries(self._rows, before) | list_row_entries(self._rows, after))
+        contents = list_node_entries(after)
+        for node_id, name, value in self._entered.list_undecided_losses(contents):
+            detail = f"this {before[node_id].kind} has lost {value!r} in {name}"
+            self.fail("what a person entered goes only by a decision", detail, before[node_id].row_id)
+        for entry in self.manual_work.list_kept_values(self._rows, before) - contents:  # Not even by a decision.
+            has_lost_peer = entry.field in before[entry.node_id].links and entry.value not in after
+            if not has_lost_peer and not self._entered.may_be_from_source(entry):
+                self.fail(
+                    "a blank keeps what a person entered", f"{entry.field} was erased", before[entry.node_id].row_id
+                )
+        for entry in self._entered.present - contents:
+            if self._entered.may_be_from_source(entry):
                 self.allow(Allowance.SUPPLIED_VALUE)
-            elif value is None:
-                self.fail("a blank keeps what a person entered", f"{name} was erased", before.row_id)
+        self._entered.note_contents(contents)
 
     def _check_links(self, node_id: str, before: Nodes, after: Nodes, dropped: set[str]) -> None:
         node = before[node_id]
@@ -412,19 +419,12 @@ class Checks:
     # After each manual edit
 
     def note_manual_edit(self, before: Nodes, after: Nodes) -> None:
-        for node_id, node in after.items():
-            for name in _list_changed_fields(before[node_id], node):
-                self._set_by_hand[node_id, name] = node.fields[name]
-                if before[node_id].fields[name] is None:
-                    self._filled_in.add((node_id, name))
-                    self._maybe_supplied.discard((node_id, name))
-        self._note_supplied_values(after)
+        self.manual_work.note_edit(before, after)
+        self._entered.note_source_values(list_row_entries(self._rows, after))
 
-    def _note_supplied_values(self, nodes: Nodes) -> None:
-        for node_id, name in self._filled_in:
-            row = self._rows.get(nodes[node_id].row_id) if node_id in nodes else None
-            if row is not None and row.fields[name] == nodes[node_id].values[name]:
-                self._maybe_supplied.add((node_id, name))
+    def note_new_row(self, row_id: int, source: str) -> None:
+        """Note which source will have the row of an object that a person has made."""
+        self._sources[row_id] = source
 
     def needs_taken_port(self, review: Review, nodes: Nodes) -> bool:
         """Return whether a request needs a port of a cable that was moved by hand, and leaves that cable alone."""
@@ -471,13 +471,6 @@ class Checks:
             for found in history.changes:
                 if found.field in nodes[node_id].links and (node_id, found.field) not in self._set_by_hand:
                     self.fail("only a link that was changed by hand is found", found.field, nodes[node_id].row_id)
-
-
-def _list_changed_fields(before: Node, after: Node, cut_peers: Set[str] = frozenset()) -> list[str]:
-    """Return the names of the fields that differ, apart from the loss of ``cut_peers``."""
-    names = [name for name, value in before.values.items() if after.values[name] != value]
-    names += [name for name, peers in before.links.items() if after.links[name] != peers - cut_peers]
-    return names
 
 
 def _is_shown(shown: ShownFields, node: Node, name: str, nodes: Nodes) -> bool:

@@ -25,8 +25,8 @@ from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 from ledger.app.worker.scheduler import run_pass
 from scripts.paths import ROOT
-from tests.fuzz.checks import Node, Nodes, Rows, list_node_facts, list_row_facts
-from tests.fuzz.inventory import KINDS, LISTS, SOURCES, Inventory, export_rows
+from tests.fuzz.inventory import KINDS, LISTS, SOURCES, UNMAPPED, Inventory, export_rows
+from tests.fuzz.nodes import Node, Nodes, Rows, list_node_facts, list_row_facts
 from tests.support.harness.cli import TOKEN, CommandLine, accept_test_cluster
 from tests.support.servers.postgres import get_shared_server
 from tests.support.servers.sandbox import RunningSandbox
@@ -98,7 +98,8 @@ class Installation:
             if kind is not None:
                 values = {name: stored.read(name) for name in (kind.marker, *kind.attributes)}
                 links = {name: frozenset(stored.peer_ids(stored.kind.ends[name].slot)) for name in kind.links}
-                nodes[stored.id] = Node(stored.kind.name, int(values[kind.marker]), values, links)
+                unmapped = {name: stored.read(name) for name in UNMAPPED.get(stored.kind.name, {})}
+                nodes[stored.id] = Node(stored.kind.name, int(values[kind.marker]), values, links, unmapped)
         return nodes
 
     @asynccontextmanager

@@ -62,6 +62,16 @@ KINDS = {
     ADDRESS: Kind(("address",), "description", ("address",), {"interface": PORT}),
     CABLE: Kind(("label",), "length", ("label",), {ENDS: PORT}),
 }
+UNMAPPED = {
+    DEVICE: {"role": "spine"},
+    PORT: {"role": "upstream"},
+    LAG: {"role": "upstream"},
+    ADDRESS: {"role": "loopback"},
+    VLAN: {"role": "server"},
+    RACK: {"asset_tag": "A1"},
+    CABLE: {"color": "teal"},
+}
+"""An attribute that no source maps, and the value that people type into it."""
 
 
 @dataclass

@@ -6,8 +6,8 @@ from contextlib import suppress
 
 from scripts.servers.sandbox.model.errors import ResolverError
 from scripts.servers.sandbox.store.store import SandboxStore
-from tests.fuzz.checks import Nodes
-from tests.fuzz.inventory import ENDS, make_up_mtu
+from tests.fuzz.inventory import DEVICE, ENDS, LISTS, UNMAPPED, make_up_mtu
+from tests.fuzz.nodes import Nodes
 
 
 class ManualEditor:
@@ -23,6 +23,19 @@ class ManualEditor:
         if all(row_id in node_ids for row_id in row_ids):
             with suppress(ResolverError):
                 getattr(self, name)(new, *(node_ids[row_id] for row_id in row_ids))
+
+    def annotate(self, new: int, node_id: str) -> None:
+        """Fill in an attribute that no source maps."""
+        self._store.update(node_id, UNMAPPED[self._nodes[node_id].kind])
+
+    def add_switch(self, new: int, rack: str) -> None:
+        """Add a switch without ports. Its serial is not the one that its row will have."""
+        fields = {"name": f"sw{new}", "description": str(new), "serial_number": f"typed{new}", "location": rack}
+        self._store.create(DEVICE, fields | UNMAPPED[DEVICE])
+
+    def unlink(self, node_id: str, link: str, peer_id: str) -> None:
+        peers = sorted(self._nodes[node_id].links[link] - {peer_id})
+        self._store.update(node_id, {link: peers if link in LISTS else None})
 
     def set_serial(self, new: int, device: str) -> None:
         self._store.update(device, {"serial_number": f"S{new}"})

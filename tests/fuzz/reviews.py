@@ -8,6 +8,10 @@ from typing import Any, NamedTuple
 
 from ledger.plan.records import list_references
 from tests.fuzz.inventory import KINDS
+from tests.support.entered_values import Entry
+
+_CAUSES_ABOUT_EDITS = ("manual_edit", "unconfirmed_delete")
+"""The sources always prune, so a delete is unconfirmed only if it would take what a person has entered."""
 
 
 class Key(NamedTuple):
@@ -30,6 +34,9 @@ class Review:
         updates: The changed fields of each node, by node id.
         deletes: The node ids of the peers of each deleted node, by node id. It includes the cascades.
         cascaded: The ids of the deleted nodes that only go with another, and that a rejection cannot name.
+        deleted_values: The attributes of each deleted node, by node id.
+        about_edits: The nodes whose updates are said to overwrite a manual edit, or whose deletes are said to take an
+            entered value. Each has the ids of the nodes that its change writes or removes.
         names_keeper: Whether the reason for a hold names the person, which says that she has kept an object.
     """
 
@@ -37,7 +44,18 @@ class Review:
     updates: dict[str, ShownFields] = field(default_factory=dict)
     deletes: dict[str, set[str]] = field(default_factory=dict)
     cascaded: set[str] = field(default_factory=set)
+    deleted_values: dict[str, Mapping[str, Any]] = field(default_factory=dict)
+    about_edits: dict[str, set[str]] = field(default_factory=dict)
     names_keeper: bool = False
+
+    def shows_loss(self, entry: Entry) -> bool:
+        """Return whether whoever approves the request has been told that an entered value or link would go."""
+        node_id, name, value = entry
+        if node_id in self.deletes:
+            return value in self.deletes[node_id] or self.deleted_values.get(node_id, {}).get(name) == value
+        if node_id in self.deletes.get(value, ()):
+            return True
+        return node_id in self.about_edits and name in self.updates.get(node_id, {})
 
 
 def read_review(document: Mapping[str, Any], person: str) -> Review:
@@ -51,7 +69,12 @@ def read_review(document: Mapping[str, Any], person: str) -> Review:
             review.creates[_read_key(kind, identity)] = _read_fields(kind, identity | changes)
         elif resource["action"] == "update":
             review.updates[resource["destination_id"]] = _read_fields(kind, changes)
+        causes = {resource.get("hold"), *resource.get("hidden_holds", ())}
+        if resource["destination_id"] and not causes.isdisjoint(_CAUSES_ABOUT_EDITS):
+            removed = {member["id"] for member in resource.get("cascade", ())}
+            review.about_edits[resource["destination_id"]] = {resource["destination_id"], *removed}
         for member in resource.get("cascade", ()):
+            review.deleted_values[member["id"]] = member["values"]
             review.deletes[member["id"]] = {peer_id for peers in member["links"].values() for peer_id in peers}
             if member["id"] != resource["destination_id"]:
                 review.cascaded.add(member["id"])

@@ -10,6 +10,10 @@ A step is a word and its arguments. Semicolons separate the steps::
     The edit that brings back a deleted row, and whatever was deleted with it.
 ``hand_set_mtu 100 11``, ``hand_replug 100 81 11 13``
     An edit of ``ManualEditor``: a person makes it in Infrahub, and not in the source.
+``hand_annotate 100 81``
+    A person fills in an attribute that no source maps.
+``add_switch_twice 100 3``
+    A person enters a new switch in Infrahub, and then in the source with another serial.
 ``lose_response 100``, ``lose_request 100``
     The next write that names this row gets no answer. It is executed, or it is not.
 ``pass east``
@@ -32,6 +36,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import product
 from typing import NamedTuple
 
 from tests.fuzz.inventory import (
@@ -44,11 +49,13 @@ from tests.fuzz.inventory import (
     IDS_PER_SITE,
     KINDS,
     LAG,
+    LISTS,
     PORT,
     RACK,
     SITE,
     SOURCES,
     TAG,
+    UNMAPPED,
     VLAN,
     Inventory,
 )
@@ -62,6 +69,9 @@ _CHANCE_OF_RETURN = 0.3  # For each edit, once the site has deleted a row.
 _CHANCE_OF_MANUAL_EDIT = 0.3  # For each site and day.
 _CHANCE_OF_SAME_EDIT = 0.5  # For each edit that a person can also make in Infrahub.
 _CHANCE_OF_BLANK_EDIT = 0.7  # For each site and day.
+_CHANCE_OF_ANNOTATION = 0.5  # For each edit that deletes rows.
+_CHANCE_OF_ADDED_LINK = 0.2  # For each site and day.
+_CHANCE_OF_HAND_MADE_SWITCH = 0.1  # For each site and day.
 _CHANCE_OF_LATE_EDITS = 0.25  # For each day: the manual edits come between the passes and the decision.
 
 _EDITS: dict[tuple[str, ...], int] = {
@@ -98,6 +108,7 @@ _EDITS: dict[tuple[str, ...], int] = {
 _CHANCE_OF_REMOVAL = 0.6  # For each site and day.
 _CHANCE_OF_OTHER_EDIT = 0.3  # For each site and day.
 _CHANCE_OF_KEEP_BY_NAME = 0.4  # For each removal.
+_CHANCE_OF_PORT_EDIT = 0.5  # For each site and day, once a removed cable has left a port behind.
 _CHANCE_OF_SWAP = 0.3  # For each day: two switches of one site swap their names, which puts their row ids in doubt.
 _FIRST_REMOVALS: dict[tuple[str, ...], int] = {
     ("retire", DEVICE): 3,
@@ -110,7 +121,7 @@ _FIRST_REMOVALS: dict[tuple[str, ...], int] = {
 }
 _LATER_REMOVALS = {DEVICE: ["retire", "delete"], RACK: ["close_rack"], SITE: ["close_site"]}  # Otherwise, "delete".
 _ROUTINE_EDITS = {
-    # One request has the changes of all sites. If a guard doubted one edit, a rejection would keep nothing.
+    # One request has the changes of all sites. These edits put no row id in doubt, so it can be rejected.
     edit: weight
     for edit, weight in _EDITS.items()
     if edit[0] in ("rename", "add_switch", "set_serial", "move", "toggle_tag", "add_port", "set_mtu", "add_address")
@@ -123,6 +134,11 @@ _MANUAL_EDITS = [
     ("toggle_tagged_vlan", PORT, VLAN),
     ("set_untagged_vlan", PORT, VLAN),
     *[("replug", CABLE, PORT)] * 12,  # Most are refused, as above.
+]
+_ADDED_LINKS = [
+    ("toggle_tag", DEVICE, "tags"),
+    ("toggle_tagged_vlan", PORT, "tagged_vlan"),
+    ("set_untagged_vlan", PORT, "untagged_vlan"),
 ]
 _POSSIBLE_BY_HAND = {"recable", *(action for action, *_ in _MANUAL_EDITS)}
 BY_HAND = "hand_"
@@ -187,6 +203,7 @@ def invent_steps(seed: int) -> list[Step]:
 def _invent_ordinary_days(seed: int) -> list[Step]:
     rng = random.Random(seed)
     blank_rng = random.Random(f"blanks {seed}")  # CI's seeds were chosen for their other edits, which must not shift.
+    hand_rng = random.Random(f"entries {seed}")
     inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
     steps = []
     for day in range(_DAYS):
@@ -200,6 +217,7 @@ def _invent_ordinary_days(seed: int) -> list[Step]:
                 before = inventories[site]
                 edit, inventories[site] = _invent_edit(rng, before, new)
                 steps.append(edit)
+                manual_edits += _invent_annotations(hand_rng, before, inventories[site], new)
                 if edit.action in _POSSIBLE_BY_HAND and rng.random() < _CHANCE_OF_SAME_EDIT:
                     manual_edits.append(_make_by_hand(edit, before))
                 if rng.random() < _CHANCE_OF_LOSS:
@@ -212,6 +230,13 @@ def _invent_ordinary_days(seed: int) -> list[Step]:
                 else:
                     steps.append(edit)
                     inventories[site] = inventories[site].edit(edit.action, *edit.ids)
+            if hand_rng.random() < _CHANCE_OF_ADDED_LINK:
+                manual_edits += _invent_added_links(hand_rng, inventories[site], first_new + 70)
+            if hand_rng.random() < _CHANCE_OF_HAND_MADE_SWITCH:
+                # Later edits do not know this switch. A sync would not prune it, because it is adopted.
+                steps.append(
+                    Step("add_switch_twice", (first_new + 60, hand_rng.choice(inventories[site].select(RACK))))
+                )
         steps += _invent_evening(rng, manual_edits)
     return steps
 
@@ -244,6 +269,26 @@ def _invent_manual_edit(rng: random.Random, inventory: Inventory, new: int) -> S
             ids = (new, *map(rng.choice, candidates))
             if inventory.edit(action, *ids).rows != inventory.rows:
                 return _make_by_hand(Step(action, ids), inventory)
+
+
+def _invent_annotations(rng: random.Random, before: Inventory, after: Inventory, new: int) -> list[Step]:
+    """Return perhaps a manual edit that types a value into one of the objects whose rows an edit has deleted."""
+    deleted = [row_id for row_id, row in before.rows.items() if row_id not in after.rows and row.kind in UNMAPPED]
+    if not deleted or rng.random() >= _CHANCE_OF_ANNOTATION:
+        return []
+    return [Step(BY_HAND + "annotate", (new, rng.choice(deleted)))]
+
+
+def _invent_added_links(rng: random.Random, inventory: Inventory, new: int) -> list[Step]:
+    """Return a manual edit that adds a tag or a VLAN without replacing another, if there is room for one."""
+    candidates = []
+    for action, kind, link in _ADDED_LINKS:
+        for row_id, peer in product(inventory.select(kind), inventory.select(KINDS[kind].links[link])):
+            peers = inventory[row_id][link]
+            has_room = peer not in peers if link in LISTS else not peers
+            if has_room and inventory.rows[row_id].source == inventory.rows[peer].source:
+                candidates.append(Step(BY_HAND + action, (new, row_id, peer)))
+    return rng.sample(candidates, min(1, len(candidates)))
 
 
 def _invent_blank_edit(rng: random.Random, inventory: Inventory, new: int) -> Step:
@@ -285,6 +330,7 @@ def _invent_evening(rng: random.Random, manual_edits: Sequence[Step]) -> list[St
 def _invent_removals(seed: int) -> list[Step]:
     """Return histories in which the person keeps an object, and its parent, neighbour or part is removed later."""
     rng, swap_rng = random.Random(seed), random.Random(f"swaps {seed}")
+    hand_rng = random.Random(f"entries {seed}")
     inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
     steps = []
     for day in range(_DAYS):
@@ -295,10 +341,15 @@ def _invent_removals(seed: int) -> list[Step]:
                 edit, inventories[site] = _invent_edit(rng, inventories[site], new, _ROUTINE_EDITS)
                 steps.append(edit)
             if rng.random() < _CHANCE_OF_REMOVAL:
-                removal, inventories[site] = _invent_removal(rng, inventories[site], new + 10)
-                steps.append(removal)
+                before = inventories[site]
+                removal, inventories[site] = _invent_removal(rng, before, new + 10)
+                steps += [*_invent_annotations(hand_rng, before, inventories[site], new), removal]
                 if rng.random() < _CHANCE_OF_KEEP_BY_NAME:
                     keeps.append(Step("keep", removal.ids[1:]))
+            ports = _list_unplugged_ports(inventories[site])
+            if ports and hand_rng.random() < _CHANCE_OF_PORT_EDIT:
+                steps.append(Step("set_mtu", (new + 20, hand_rng.choice(ports))))
+                inventories[site] = inventories[site].edit("set_mtu", *steps[-1].ids)
         passes = [Step("pass", source=source) for source in SOURCES]
         decisions = [Step("reject" if day == 0 else rng.choice(["approve", "reject"]))]
         site = swap_rng.randrange(SITES_PER_SEED)
@@ -321,6 +372,15 @@ def _invent_removal(rng: random.Random, inventory: Inventory, new: int) -> tuple
         if edited is not inventory:
             return Step(action, (new, row_id)), edited
     return _invent_edit(rng, inventory, new, _FIRST_REMOVALS)
+
+
+def _list_unplugged_ports(inventory: Inventory) -> list[int]:
+    """Return the ports whose cables have been deleted in the source."""
+    ports = set()
+    for deletion in inventory.deletions.values():
+        for row in deletion.rows.values():
+            ports.update(row.fields.get(ENDS, ()))
+    return sorted(ports & inventory.rows.keys())
 
 
 def _iter_related_rows(inventory: Inventory) -> Iterator[int]:

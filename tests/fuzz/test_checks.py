@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.fuzz.checks import Checks, Node, Nodes
+from tests.fuzz.checks import Checks
 from tests.fuzz.inventory import CABLE, DEVICE, EAST, ENDS, KINDS, PORT, TAG, WEST, Inventory
+from tests.fuzz.nodes import Node, Nodes
 from tests.fuzz.reviews import Key, Review
 
 _FIRST = Inventory(0)
@@ -99,25 +100,66 @@ def test_dropped_peer_may_be_unlinked_only_if_another_takes_its_place(
     assert failed == ([] if is_move else ["an object that was not deleted stays whole"])
 
 
-@pytest.mark.parametrize(
-    ("was_empty", "is_cleared", "failed"),
-    [
-        (True, False, []),
-        (True, True, ["a blank keeps what a person entered"]),
-        (False, True, []),
-        (False, False, ["in_sync is true"]),
-    ],
-)
-def test_blank_must_keep_a_manual_edit_only_if_the_field_was_empty(
-    failed: list[str], *, was_empty: bool, is_cleared: bool
-) -> None:
-    blank, edited = _FIRST.edit("clear_serial", 100, 10), _build_nodes(_FIRST.edit("set_serial", 200, 10))
+_UNDECIDED_LOSS = "what a person entered goes only by a decision"
+_WITH_TYPED_SERIAL = _build_nodes(_FIRST.edit("set_serial", 200, 10))
+_OVERWRITE = Review(updates={"10": {"serial_number": "S10"}}, about_edits={"10": {"10"}})
+
+
+def _list_failed(checks: Checks) -> list[str]:
+    return [failure.check for failure in checks.failures.values()]
+
+
+@pytest.mark.parametrize("was_empty", [True, False])
+@pytest.mark.parametrize(("is_cleared", "failed"), [(False, []), (True, [_UNDECIDED_LOSS])])
+def test_blank_must_keep_a_manual_edit(failed: list[str], *, was_empty: bool, is_cleared: bool) -> None:
+    blank = _FIRST.edit("clear_serial", 100, 10)
     checks = _start_checks(blank)
-    checks.note_manual_edit(_build_nodes(blank if was_empty else _FIRST), edited)
-    after = _build_nodes(blank) if is_cleared else edited
-    checks.check_pass(EAST, blank.export(), edited, after)
+    checks.note_manual_edit(_build_nodes(blank if was_empty else _FIRST), _WITH_TYPED_SERIAL)
+    after = _build_nodes(blank) if is_cleared else _WITH_TYPED_SERIAL
+    checks.check_pass(EAST, blank.export(), _WITH_TYPED_SERIAL, after)
     checks.check_in_sync(EAST, blank.export(), after)
-    assert [failure.check for failure in checks.failures.values()] == failed
+    assert _list_failed(checks) == failed
+
+
+@pytest.mark.parametrize(
+    ("review", "failed"),
+    [(_OVERWRITE, []), (replace(_OVERWRITE, about_edits={}), [_UNDECIDED_LOSS])],
+    ids=["said", "not said"],
+)
+def test_approval_may_overwrite_a_manual_edit_only_if_its_review_said_so(review: Review, failed: list[str]) -> None:
+    checks = _start_checks(_FIRST)
+    checks.note_manual_edit(_build_nodes(_FIRST), _WITH_TYPED_SERIAL)
+    checks.check_approval(review, _WITH_TYPED_SERIAL, _build_nodes(_FIRST))
+    assert _list_failed(checks) == failed
+
+
+@pytest.mark.parametrize(("values", "failed"), [({"color": "teal"}, []), ({}, [_UNDECIDED_LOSS])])
+def test_approval_may_delete_a_typed_value_only_if_its_review_showed_it(
+    values: dict[str, str], failed: list[str]
+) -> None:
+    without_cable, nodes = _FIRST.edit("delete", 100, 81), _build_nodes(_FIRST)
+    annotated = {**nodes, "81": replace(nodes["81"], unmapped={"color": "teal"})}
+    checks = _start_checks(without_cable)
+    checks.note_manual_edit(nodes, annotated)
+    review = Review(deletes={"81": {"11", "22"}}, deleted_values={"81": values})
+    checks.check_approval(review, annotated, _build_nodes(without_cable))
+    assert _list_failed(checks) == failed
+
+
+@pytest.mark.parametrize(("is_rejected", "failed"), [(True, []), (False, ["in_sync is true"])])
+def test_manual_edit_is_in_sync_only_once_a_person_has_kept_it(failed: list[str], *, is_rejected: bool) -> None:
+    checks = _start_checks(_FIRST)
+    checks.note_manual_edit(_build_nodes(_FIRST), _WITH_TYPED_SERIAL)
+    if is_rejected:
+        checks.check_rejection("run-1", _OVERWRITE, _WITH_TYPED_SERIAL, _WITH_TYPED_SERIAL, only=(), remainder=Review())
+    checks.check_in_sync(EAST, _FIRST.export(), _WITH_TYPED_SERIAL)
+    assert _list_failed(checks) == failed
+
+
+def test_request_may_not_be_about_a_manual_edit_that_nobody_made() -> None:
+    checks = _start_checks(_FIRST)
+    checks.check_questions(_OVERWRITE, _build_nodes(_FIRST))
+    assert _list_failed(checks) == ["only people make manual edits"]
 
 
 @pytest.mark.parametrize(("port", "is_needed"), [(62, True), (52, False)])

@@ -30,6 +30,9 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     record_property("situations", {**result.situations, **allowances})
     assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
     assert result.situations["approved and applied"]
+    assert result.situations["add_switch by hand"]
+    assert result.situations["asked about a manual edit"]
+    assert result.situations["asked about an entered value"]
     assert result.situations["kept value"]
     assert result.situations["lost answer"]
     assert result.situations["replug by hand"]
@@ -84,6 +87,22 @@ async def test_approval_does_not_claim_a_cable_that_was_deleted_while_it_waited(
     result = await campaign.run(parse_steps("exempt_cables; delete 100 91; pass east; delete 200 81; pass east"))
     assert result.failures == []
     assert result.allowances[Allowance.EXEMPT_CABLE] == 1
+
+
+@pytest.mark.slow
+async def test_exempt_cables_wait_if_somebody_typed_into_them_or_their_export_is_cut_off(campaign: Campaign) -> None:
+    typed = "exempt_cables; hand_annotate 100 84; delete 110 84; pass west"
+    cut_off = "delete 120 81; delete 1100 1081; delete 1110 1082; delete 2100 2081; delete 3100 3081; pass east"
+    result = await campaign.run(parse_steps(f"{typed}; {cut_off}"))
+    assert result.failures == []
+    assert not result.allowances[Allowance.EXEMPT_CABLE]
+
+
+@pytest.mark.slow
+async def test_port_is_edited_while_the_delete_of_its_cable_waits_and_after_that_is_kept(campaign: Campaign) -> None:
+    steps = "retire 100 10; pass east; set_mtu 200 22; pass east; reject; set_mtu 300 22; pass east"
+    result = await campaign.run(parse_steps(steps))
+    assert result.failures == []
 
 
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:

@@ -20,10 +20,11 @@ from ledger.events.commit import Policy
 from ledger.lifecycle.approvals import Approval
 from ledger.review.document import build_review_document
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
-from tests.fuzz.checks import Allowance, Checks, Nodes, Requests, list_node_facts
+from tests.fuzz.checks import Allowance, Checks, Requests
 from tests.fuzz.installation import APPROVER, Installation
 from tests.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
 from tests.fuzz.manual_edits import ManualEditor
+from tests.fuzz.nodes import Nodes, list_node_facts
 from tests.fuzz.reviews import Review, read_review
 from tests.fuzz.steps import BY_HAND, Step
 from tests.support.removal_reasons import list_reasons, record_verdicts
@@ -90,6 +91,8 @@ class Trial:
                 self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
             case "exempt_cables" | "more_sites":
                 pass  # The installation was opened that way.
+            case "add_switch_twice":
+                self._add_switch_twice(step)
             case edit if edit.startswith(BY_HAND):
                 self._edit_by_hand(step)
             case edit:
@@ -108,11 +111,32 @@ class Trial:
     def _edit_by_hand(self, step: Step) -> None:
         before = self._installation.read_nodes()
         ManualEditor(self._installation.sandbox.store, before).edit(step.action.removeprefix(BY_HAND), *step.ids)
+        self._note_manual_edit(step.action.removeprefix(BY_HAND), before)
+
+    def _note_manual_edit(self, edit: str, before: Nodes) -> None:
         after = self._installation.read_nodes()
         if after != before:
             self._checks.note_manual_edit(before, after)
             self._before_last_write = None  # A revert would leave this edit alone.
-            self._count(f"{step.action.removeprefix(BY_HAND)} by hand")
+            self._count(f"{edit} by hand")
+
+    def _add_switch_twice(self, step: Step) -> None:
+        """Let a person enter a new switch in Infrahub, and then in the source."""
+        assert step.site is not None
+        self._edit_source(step.site, "add_switch", step.ids)
+        row = self._inventories[step.site].rows.get(step.ids[0])
+        if row is not None:
+            self._checks.note_new_row(step.ids[0], row.source)
+            self._edit_by_hand(step._replace(action="add_switch"))
+
+    def _unlink_dropped_peers(self) -> None:
+        """Follow the advice on a delete that is blocked by a link which a person has added."""
+        rows = export_rows(self._inventories)
+        for node_id, name, value in self._checks.manual_work.list_kept_values(rows, self._installation.read_nodes()):
+            before = self._installation.read_nodes()
+            if name in before[node_id].links and before[value].row_id not in rows:
+                ManualEditor(self._installation.sandbox.store, before).unlink(node_id, name, value)
+                self._note_manual_edit("unlink", before)
 
     # Passes and accidents
 
@@ -121,7 +145,7 @@ class Trial:
         rows, before = export_rows(self._inventories), self._installation.read_nodes()
         self._installation.publish(source, rows)
         [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
-        has_older_request = bool(await self._list_requests("waiting", [source]))
+        older_requests = await self._list_requests("waiting", [source])
         with record_verdicts() as plans:
             await run_pass(self._context, entry)
         after, status = self._note_writes(before), await get_sync(self._context, source)
@@ -134,8 +158,13 @@ class Trial:
             self._checks.fail("a pass completes", status.error)
         self._checks.check_pass(source, rows, before, after)
         waiting, rejected = await self._read_deletes("waiting", source), await self._read_deletes("rejected", source)
-        self._checks.check_verdicts(source, plans, before, after, Requests(waiting, rejected, has_older_request))
+        self._checks.check_verdicts(source, plans, before, after, Requests(waiting, rejected, bool(older_requests)))
         self.situations.update(list_reasons(plans))
+        for run_id in (await self._list_requests("waiting", [source])).keys() - older_requests.keys():
+            review = await self._read_review(run_id)
+            self._checks.check_questions(review, before)
+            for node_id in review.about_edits:
+                self._count(f"asked about {'an entered value' if node_id in review.deletes else 'a manual edit'}")
         if status.state == "in_sync":
             self._checks.check_in_sync(source, rows, after)
             self._checks.check_kept_count(status, after)
@@ -245,13 +274,16 @@ class Trial:
         await self._lift_rejections()
         unsettled = list(SOURCES)
         for _ in range(_MAX_ROUNDS):
+            self._unlink_dropped_peers()
             unsettled = [source for source in unsettled if not await self._sync(source)]
             if not unsettled:
                 break
             await self._approve()
         check = "approving everything ends in sync"
         rows, nodes = export_rows(self._inventories), self._installation.read_nodes()
-        self._checks.require_equal(check, list_node_facts(nodes), self._checks.list_wanted_facts(rows, nodes))
+        self._checks.require_equal(
+            check, list_node_facts(nodes), self._checks.manual_work.list_wanted_facts(rows, nodes)
+        )
         for source in unsettled:
             status = await get_sync(self._context, source)
             self._checks.fail(check, f"{source} is {status.state}: {[item.message for item in status.problems]}")
@@ -279,7 +311,8 @@ class Trial:
     async def _check_drift(self) -> None:
         """Check that ``drift`` and ``status`` report the kept values, and nothing else."""
         nodes = self._installation.read_nodes()
-        kept = self._checks.find_kept_values(export_rows(self._inventories), nodes)
+        entries = self._checks.manual_work.list_kept_values(export_rows(self._inventories), nodes)
+        kept = {(entry.node_id, entry.field) for entry in entries}
         self.situations["kept value"] += len(kept)
         drifted = {(drift.node_id, drift.field): drift for drift in await self._app.drift()}
         for key, drift in drifted.items():

@@ -122,6 +122,10 @@ class Scene:
         self.servers.edit(node, field, value)
         return Event(f"somebody sets the {field} of {node} to {value}")
 
+    def create(self, kind: str, fields: dict[str, Any]) -> None:
+        node_id = self.servers.infrahub.store.create(kind, fields)
+        self.history.note_hand_made(self.servers.read_nodes()[node_id])
+
     def pick_from(self, items: Sequence[Item]) -> Item | None:
         return self.rng.choice(items) if items else None
 
@@ -638,6 +642,28 @@ def edit_by_hand(scene: Scene) -> Event | None:
     return scene.edit(node, field, scene.model.invent("manual"))
 
 
+def annotate_by_hand(scene: Scene) -> Event | None:
+    """Type an asset tag, which the object's own source does not map."""
+    node = scene.pick_node()
+    if node is None:
+        return None
+    return scene.edit(node, ASSET_TAG, scene.model.invent("manual"))
+
+
+def retire_edited_object(scene: Scene) -> Event | None:
+    """Retire an object, after somebody has entered a value or a tag in it or in one of its children."""
+    identities = {item.identity for item in scene.model.items}
+    event = retire(scene)
+    retired = identities - {item.identity for item in scene.model.items}
+    nodes = [node for node in scene.servers.read_nodes().values() if node.identity in retired]
+    if event is None or not nodes:
+        return event
+    node = scene.rng.choice(nodes)
+    field = scene.rng.choice([name for name in (ASSET_TAG, "description", TAGS[-1]) if name in node.values])
+    edit = scene.edit(node, field, True if field in TAGS else scene.model.invent("manual"))
+    return Event(f"{edit.description}, and {event.description}")
+
+
 def link_by_hand(scene: Scene) -> Event | None:
     node = scene.pick_node(DEVICE)
     if node is None:
@@ -654,7 +680,7 @@ def create_by_hand(scene: Scene) -> Event | None:
         return None
     kind, field = (PORT, "device") if node.kind == DEVICE else (SENSOR, "place")
     name = scene.model.invent(HAND_MADE)
-    scene.servers.infrahub.store.create(kind, {"name": name, "serial": name, field: node.id})
+    scene.create(kind, {"name": name, "serial": name, field: node.id})
     if scene.rng.random() < 0.5:
         return Event(f"somebody adds {kind} {name} to {node}")
     scene.model.remove(item)
@@ -715,6 +741,8 @@ WEIGHTS: dict[Action, int] = {
     deny_deletes: 2,
     lose_response: 4,
     allow_writes: 4,
+    annotate_by_hand: 2,
+    retire_edited_object: 3,
     link_by_hand: 4,
     create_by_hand: 3,
     edit_by_hand: 4,

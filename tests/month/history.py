@@ -12,10 +12,11 @@ from itertools import product
 from typing import Any, NamedTuple, Protocol
 
 from tests.month.grace import GraceHistory
-from tests.month.model import ALL_ATTRIBUTES, ASSETS, PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
-from tests.month.nodes import Node, Nodes
+from tests.month.model import ASSETS, PARENT_FIELDS, SOURCES, TAGS, Identity, Item, Model
+from tests.month.nodes import Node, Nodes, list_entries
 from tests.month.sheet import SheetHistory
 from tests.month.supplies import OPTIONAL_FIELDS, Cells, SupplyHistory
+from tests.support.entered_values import EnteredValues, Entry
 
 MIN_MASS_LOSS = 5
 
@@ -25,7 +26,6 @@ class Edit(NamedTuple):
 
     value: Any
     sources: Set[str]
-    fills_blank: bool  # Whether the sources had left the field empty.
     is_given_up: bool = False
 
 
@@ -90,6 +90,7 @@ class Writes:
         is_complete: False if the source's claims may wait for a merge or a repair. It knows only what it wrote.
         had_fault: Whether Infrahub has failed one of these writes.
         is_merge: Whether these are the writes of a proposal, which were planned when it was opened.
+        unseen: What people have entered since the last pass before a merge. Only the reviewer can have seen that.
         spared: The ids of the nodes whose deletes by this source still wait afterwards, or are rejected.
     """
 
@@ -101,6 +102,7 @@ class Writes:
     is_complete: bool = True
     had_fault: bool = False
     is_merge: bool = False
+    unseen: Set[Entry] = frozenset()
     spared: Set[str] = frozenset()
 
     @property
@@ -177,7 +179,7 @@ class Outcome:
     had_fault: bool
     has_problems: bool
     unmatched_rows: int
-    held_for_edits: Set[str]
+    held_for_edits: Sequence[Set[str]]  # The nodes that each such change writes or removes.
     postponed: Set[str]  # The nodes whose deletes are said to wait for a grace period.
     already_deleted: Set[str]  # The nodes that an earlier pass has seen, and that were gone before this one.
     report: Report
@@ -206,6 +208,7 @@ class History:
         self.sheet = SheetHistory(model)
         self.grace = GraceHistory(model)
         self.supplies = SupplyHistory()
+        self.entered = EnteredValues()
         self.lost_values: Counter[str] = Counter()  # By kind: those that a source owned in the column that it lacks.
         # By source, object and field: all values that its rows have had.
         self._said: dict[tuple[str, Identity, str], set[Any]] = defaultdict(set)
@@ -238,11 +241,20 @@ class History:
     # Taking notes
 
     def note_edit(self, node: Node, field: str, value: Any) -> None:
-        fills_blank = self.is_filled_in(node, field) if self.is_edited(node, field) else node.values[field] is None
-        self._edits[node.id, field] = Edit(value, set(self.list_sources_that_have(node)), fills_blank)
+        self._edits[node.id, field] = Edit(value, set(self.list_sources_that_have(node)))
         self._edited_nodes.add(node.id)
         self.supplies.note_edit(node, field)
+        edited = replace(node, values={**node.values, field: value})
+        self.entered.note_edit(list_entries([node]), list_entries([edited]))
         self._names[node.id].add(node.name)
+
+    def note_hand_made(self, node: Node) -> None:
+        """Note that a person has created a node."""
+        self.entered.note_edit(set(), list_entries([node]))
+        self._edited_nodes.add(node.id)
+        for field, value in node.values.items():
+            if value is not None:
+                self._edits[node.id, field] = Edit(value, set())
 
     def note_departure(self, item: Item, source: str) -> None:
         """Note that an object leaves a source. It will have a new row id if it returns, and so only its key."""
@@ -287,6 +299,8 @@ class History:
             self._note_ordinary_rows(source, nodes)
         for node, cells in self._iter_possible_rows(source, nodes):
             self.supplies.note_row(source, node, cells)
+            agreed = [name for name, value in cells.items() if value == node.values[name]]
+            self.entered.note_source_values(entry for entry in list_entries([node]) if entry.field in agreed)
         self.supplies.note_gaps(source, {node.id: cells for node, cells in self._iter_certain_rows(source, nodes)})
 
     def find_returned_columns(self, source: str) -> set[str]:
@@ -327,6 +341,7 @@ class History:
 
     def note_writes(self, writes: Writes) -> None:
         source = writes.source
+        self.entered.note_contents(list_entries(writes.after.values()))
         self._note_written_supplies(writes)
         self._note_keys(source, writes.after)
         for node, field, value in writes.list_values():
@@ -373,6 +388,7 @@ class History:
             edit = self._undone_edits.get((node.id, field))
             if edit is not None and edit.value == value:
                 self._edits[node.id, field] = edit
+                self.entered.note_return(Entry(node.id, field, value))
         if reversal.run.source == ASSETS:
             self.sheet.note_revert()
         else:
@@ -386,6 +402,7 @@ class History:
                 if self.is_edited(old, field):
                     self._edits[new.id, field] = self._edits[old.id, field]
                     self._edited_nodes.add(new.id)
+                    self.entered.note_return(Entry(new.id, field, new.stored[field]))
 
     def note_outcome(self, outcome: Outcome) -> None:
         """Note the values that a pass has found, and the nodes that a pruning source has left to others.
@@ -598,9 +615,10 @@ class History:
         edit = self._edits.get((node.id, field))
         return edit is not None and edit.value == node.values[field]
 
-    def is_filled_in(self, node: Node, field: str) -> bool:
-        """Return whether somebody has entered the value of an attribute that the sources had left empty."""
-        return field in ALL_ATTRIBUTES and self.is_edited(node, field) and self._edits[node.id, field].fills_blank
+    def is_entered(self, node: Node, field: str) -> bool:
+        """Return whether somebody has entered a field's value, and no source has had the same."""
+        entry = Entry(node.id, field, node.stored[field])
+        return entry in self.entered.present and not self.entered.may_be_from_source(entry)
 
     def is_given_up(self, node: Node, field: str) -> bool:
         """Return whether a repair was approved after the edit of a field."""
@@ -609,23 +627,32 @@ class History:
     def was_ever_edited(self, node_id: str) -> bool:
         return node_id in self._edited_nodes
 
-    def list_policies(self, node: Node, field: str, writer: str) -> set[str]:
+    def list_policies(self, node: Node, field: str) -> set[str]:
         """Return the ``on_drift`` that governs an edited field or, if its owner is in doubt, all that may."""
         owner = self.get_owner(node, field)
         policies: set[str] = set()
         for source in [owner] if owner else self._list_suppliers(node, field):
             policies |= self.model.sources[source].policies
         edit = self._edits[node.id, field]
-        is_adoption = owner is None and writer not in edit.sources
         was_agreed = any(self.has_said(source, node, field, edit.value) for source in SOURCES)
-        if is_adoption or edit.is_given_up or (was_agreed and field != "description"):
+        if edit.is_given_up or (was_agreed and field != "description"):
             policies.add("overwrite")
         return policies
+
+    def may_overwrite(self, writer: str, node: Node, field: str) -> bool:
+        """Return whether ``on_drift: overwrite`` or an approved repair lets a source take an entered value."""
+        is_repaired = self.is_edited(node, field) and self.is_given_up(node, field)
+        return is_repaired or self.model.sources[writer].on_drift == "overwrite"
 
     def may_keep_edit(self, source: str, node: Node, field: str) -> bool:
         """Return whether a field has a manual edit that a source's setting, or that of its owner, leaves alone."""
         own_policy = self.model.sources[source].on_drift
-        return self.is_edited(node, field) and "keep" in {own_policy, *self.list_policies(node, field, source)}
+        return self.is_edited(node, field) and "keep" in {own_policy, *self.list_policies(node, field)}
+
+    def may_spare_from_blank(self, source: str, node: Node, field: str) -> bool:
+        """Return whether a field has a manual edit that a blank leaves alone, as it does except in a strict mirror."""
+        own_policy = self.model.sources[source].on_drift
+        return self.is_edited(node, field) and {own_policy, *self.list_policies(node, field)} != {"overwrite"}
 
     # Differences
 
@@ -672,7 +699,7 @@ class History:
             return True
         others = self._list_suppliers(node, field) - {source}
         is_null = item.exported_values[field] is None and field != "name"
-        if is_null and self.is_filled_in(node, field) and self.model.sources[source].on_drift == "default":
+        if is_null and self.may_spare_from_blank(source, node, field):
             return True
         if is_null and self.is_edited(node, field):
             return bool(others) and self.get_owner(node, field) != source

@@ -16,7 +16,7 @@ from typing import Any, TypeVar
 
 from tests.month.history import MIN_MASS_LOSS, Difference, Handover, History, Outcome, Reversal, Writes
 from tests.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, SHEET_FIELDS, SOURCES, TAGS
-from tests.month.nodes import Node, Nodes, find_pinned
+from tests.month.nodes import Node, Nodes, find_pinned, list_entries
 
 _Subject = TypeVar("_Subject")
 Violations = Iterator[str]
@@ -125,29 +125,38 @@ def what_people_make_stays(history: History, writes: Writes) -> Violations:
             yield f"{node} was made by hand, and has been changed or deleted."
 
 
+def what_a_person_entered_goes_only_by_a_decision(history: History, writes: Writes) -> Violations:
+    """A value or link that a person entered is overwritten or deleted only as ``tests.support.entered_values`` says."""
+    before, after = list_entries(writes.before.values()), list_entries(writes.after.values())
+    for entry in history.entered.list_undecided_losses(after):
+        if entry not in before or entry in writes.unseen:  # A person or a restore has removed it, or a reviewer does.
+            continue
+        node = writes.before[entry.node_id]
+        if not history.may_overwrite(writes.source, node, entry.field):
+            yield f"{writes.source} has taken the {entry.field} {entry.value} from {node}, and nobody has decided so."
+
+
 def a_protected_edit_stays(history: History, writes: Writes) -> Violations:
     """If the owner of a field keeps or holds manual edits, no source undoes one without approval."""
     for node, field, _ in writes.list_values():
         old = writes.before.get(node.id)
         if old is None or old.id in writes.approved or not history.is_edited(old, field):
             continue
-        policies = history.list_policies(old, field, writes.source)
+        policies = history.list_policies(old, field)
         if "overwrite" not in policies:
             yield f"{writes.source} undid the edit of the {field} of {old}, although the policy is {policies}."
 
 
 def a_blank_keeps_what_a_person_entered(history: History, writes: Writes) -> Violations:
-    """Without ``on_drift``, a source does not clear an attribute that was empty until somebody filled it in.
+    """Only with ``on_drift: overwrite`` does a source clear a value, or remove a tag, that somebody has entered.
 
-    The repair of a restore does, and it needs an approval.
+    The repair of a restore does too.
     """
-    if history.model.sources[writes.source].on_drift != "default":
-        return
     for node, field, value in writes.list_values():
         old = writes.before.get(node.id)
-        if value is not None or old is None or old.id in writes.approved:
+        if value is not None or old is None or old.id in writes.approved or not history.is_entered(old, field):
             continue
-        if history.is_filled_in(old, field) and not history.is_given_up(old, field):
+        if not history.may_overwrite(writes.source, old, field):
             yield f"{writes.source} erased the {field} {old.values[field]}, which somebody had entered in {old}."
 
 
@@ -240,6 +249,7 @@ ON_WRITES = (
     a_held_change_waits,
     a_spared_node_keeps_its_links,
     what_people_make_stays,
+    what_a_person_entered_goes_only_by_a_decision,
     a_protected_edit_stays,
     a_blank_keeps_what_a_person_entered,
     a_field_stays_with_its_owner,
@@ -358,10 +368,19 @@ def a_lost_column_waits(history: History, outcome: Outcome) -> Violations:
 
 
 def only_people_make_manual_edits(history: History, outcome: Outcome) -> Violations:
-    """An update is held as undoing a manual edit only if somebody has edited that node."""
-    for node_id in outcome.held_for_edits:
-        if not history.was_ever_edited(node_id):
-            yield f"The update of {outcome.nodes.get(node_id)} is held for a manual edit that nobody has made."
+    """A change is held for a manual edit or an entered value only if somebody has edited one of its nodes."""
+    for node_ids in outcome.held_for_edits:
+        if history.entered.is_needless_question(node_ids):
+            nodes = [str(outcome.nodes.get(node_id)) for node_id in sorted(node_ids)]
+            yield f"The change to {nodes} is held for a manual edit that nobody has made."
+
+
+def only_a_rule_needs_an_approver(history: History, outcome: Outcome) -> Violations:
+    """A source without an approval rule asks only for confirmations, even to delete what a rejection has kept."""
+    if not history.model.sources[outcome.source].deletes_need_approval:
+        for request in outcome.requests:
+            if "approval_rule" in request.causes:
+                yield f"Run {request.run_id} needs an approver, although {outcome.source} has no rule."
 
 
 def the_oldest_request_stays(history: History, outcome: Outcome) -> Violations:
@@ -401,6 +420,8 @@ def no_value_of_the_sheet_is_lost(history: History, outcome: Outcome) -> Violati
             is_due = value is not None or (field == ASSET_TAG and is_own)
             if not is_due or node.values[field] == value or history.may_keep_edit(ASSETS, node, field):
                 continue
+            if value is None and history.may_spare_from_blank(ASSETS, node, field):
+                continue
             if outcome.report.keeps_value(node, field) or history.is_overruled(ASSETS, node, field, value):
                 continue
             if outcome.state == "in_sync" or not outcome.report.explains_value(node, field, value):
@@ -432,6 +453,7 @@ AFTER_A_PASS = (
     a_grace_period_ends,
     a_lost_column_waits,
     only_people_make_manual_edits,
+    only_a_rule_needs_an_approver,
     the_oldest_request_stays,
     no_change_waits_twice,
     no_value_of_the_sheet_is_lost,

@@ -43,7 +43,7 @@ _POLICIES: list[tuple[OnDrift, ...]] = [
     ("keep", "keep", "overwrite", "keep", "hold"),
     ("keep", "hold", "keep", "overwrite", "keep"),
 ]
-"""The ``on_drift`` of each source. With ``default``, its file has none. The seeds take turns."""
+"""The ``on_drift`` of each source. The even seeds take turns, and the odd seeds leave it to the default."""
 
 
 class Identity(NamedTuple):
@@ -234,9 +234,9 @@ class Source:
 
     @property
     def policies(self) -> set[OnDrift]:
-        """The policies by which it may bind other sources. For those, the default is ``overwrite``."""
+        """The policies by which it may bind other sources. For those, the default is ``hold``."""
         settings = (self.on_drift, self.former_on_drift or self.on_drift)
-        return {"overwrite" if setting == "default" else setting for setting in settings}
+        return {"hold" if setting == "default" else setting for setting in settings}
 
 
 class Model:
@@ -262,7 +262,8 @@ class Model:
         self.with_reused_id: set[Item] = set()
         self.sources: dict[str, Source] = {}
         with_rule, without_prune = rng.sample([name for name in SOURCES if name != ASSETS], 2)
-        for name, on_drift in zip(SOURCES, _POLICIES[seed % len(_POLICIES)], strict=True):
+        for name, policy in zip(SOURCES, _POLICIES[seed % len(_POLICIES)], strict=True):
+            on_drift: OnDrift = "default" if seed % 2 else policy
             self.sources[name] = Source(name, name, on_drift, name == with_rule, name != without_prune)
         pruning = [name for name in (FACILITIES, *DEVICE_SOURCES) if name != without_prune]
         self.sources[pruning[seed % len(pruning)]].has_grace_period = True

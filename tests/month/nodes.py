@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from tests.month.model import Identity
+from tests.month.model import PARENT_FIELDS, Identity
+from tests.support.entered_values import Entry
 
 HAND_MADE = "hand-made"
 """The start of the serial of an object that no source has."""
@@ -51,6 +52,15 @@ class Node:
 
 
 Nodes = Mapping[str, Node]
+
+
+def list_entries(nodes: Iterable[Node]) -> set[Entry]:
+    """Return the values and links of some nodes. Each tag is a field of its own."""
+    entries = set()
+    for node in nodes:
+        fields = {**node.stored, PARENT_FIELDS.get(node.kind, ""): node.parent_id}
+        entries.update(Entry(node.id, name, value) for name, value in fields.items() if value is not None)
+    return entries
 
 
 def find_pinned(nodes: Nodes) -> set[str]:

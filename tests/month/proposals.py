@@ -18,6 +18,7 @@ from tests.month.person import Held, describe_change
 from tests.month.reports import build_writes
 from tests.month.reviewer import REVIEWER, Reviewer
 from tests.month.simulation import Month
+from tests.support.entered_values import Entry
 
 MAX_MERGES_IN_A_ROW = 5
 """An open proposal can be followed by approved runs, by the changes that have waited, and by those that need them."""
@@ -56,6 +57,7 @@ class MonthWithProposals(Month):
     _proposals: dict[str, OpenedProposal] = field(default_factory=dict)  # By branch.
     _approved: list[Held] = field(default_factory=list)
     _closed_runs: set[str] = field(default_factory=set)
+    _seen_entries: dict[str, set[Entry]] = field(default_factory=dict)  # What the last pass of each source has found.
 
     @cached_property
     def _reviewer(self) -> Reviewer:
@@ -141,7 +143,8 @@ class MonthWithProposals(Month):
         held = [change for change in held if not self._is_accepted_rename(change)]
         approved = [change for change in self._approved if change.approval.run_id == proposal.run_id]
         writes = build_writes(proposal.source, before, self.servers.read_nodes(), held, approved)
-        self._check_writes(replace(writes, is_complete=False, is_merge=True))
+        unseen = self.history.entered.present - self._seen_entries[proposal.source]
+        self._check_writes(replace(writes, is_complete=False, is_merge=True, unseen=unseen))
 
     def _is_accepted_rename(self, change: Held) -> bool:
         """Return whether the person has accepted this very rename. If its run has failed, a later one may make it."""
@@ -156,6 +159,7 @@ class MonthWithProposals(Month):
 
     async def run_pass(self, source: str) -> PassReport:
         branches = set(self.servers.infrahub.store.branches)
+        self._seen_entries[source] = set(self.history.entered.present)
         report = await super().run_pass(source)
         shown = [report.status.proposal.id] if report.status.proposal else []
         assert shown == [change.id for change in self._reviewer.list_open(source)], "The status hides a proposal."

@@ -28,6 +28,7 @@ from tests.month.model import (
 )
 from tests.month.nodes import Node, Nodes
 from tests.month.person import Held, describe_change, group_by_request
+from tests.support.entered_values import Entry
 
 _WAITING_REASONS = (
     "the next Proposed Change",
@@ -36,6 +37,7 @@ _WAITING_REASONS = (
     "will be applied by run",
 )
 """How a plan says that a change waits for a proposal. That counts only while one is open."""
+_ACCIDENTS = ("mass_delete", "incomplete_source", "source_changed", "destination_changed")
 _LINKED_KINDS = {SENSOR: (RACK, CABINET, SITE)}
 """The kinds of the same source whose skipped rows can cost an object an optional link."""
 
@@ -106,10 +108,38 @@ def _collect_peers(items: Sequence[Held]) -> set[str]:
     return peers
 
 
-def find_held_for_edits(held: Sequence[Held]) -> set[str]:
-    """Return the ids of the nodes whose updates are said to undo a manual edit."""
-    updates = [change for change in held if change.change.action == "update"]
-    return {change.target for change in updates if change.hold and change.hold.cause == "manual_edit"}
+def list_held_for_edits(held: Sequence[Held], *, prunes: bool) -> list[set[str]]:
+    """Return the nodes of each update that is said to undo a manual edit, and of each delete said to take an entry.
+
+    A sync that ``prunes`` has no other reason to call a delete unconfirmed.
+    """
+    concerned = []
+    for item in held:
+        if not isinstance(item, HeldChange):
+            continue
+        is_waiting_delete = item.change.action == "delete" and not item.is_rejected
+        takes_entry = prunes and is_waiting_delete and "unconfirmed_delete" in _list_causes(item)
+        if takes_entry or (item.change.action == "update" and "manual_edit" in _list_causes(item)):
+            concerned.append(_list_targets(item))
+    return concerned
+
+
+def shows_loss(held: Held, entry: Entry) -> bool:
+    """Return whether whoever approves a change has been told that an entered value or link would go."""
+    if not isinstance(held, HeldChange):
+        return False
+    for member in held.change.cascade:
+        if member.id != entry.node_id:
+            continue
+        if entry.field in TAGS:
+            return {"name": entry.field} in member.peer_identities.values()
+        return entry.value == member.values.get(entry.field) or entry.value in member.links.get(entry.field, {})
+    field = "tags" if entry.field in TAGS else entry.field
+    return held.target == entry.node_id and field in held.change.observed and "manual_edit" in _list_causes(held)
+
+
+def _list_causes(held: HeldChange) -> set[str | None]:
+    return {held.change.hold_cause, *held.change.hidden_causes}
 
 
 @dataclass(frozen=True)
@@ -177,15 +207,16 @@ class Explanations:
         return False
 
     def _keeps_node(self, node_id: str) -> bool:
-        """Return whether a person has rejected an undoubted delete that listed a node."""
+        """Return whether a person has rejected a delete that listed a node, and the sync may be ``in_sync`` again.
+
+        Every rejection keeps its objects. But if a whole request was rejected as a likely accident, they should return.
+        """
         for item in self._held:
             approval = item.approval
             if approval.state != "rejected" or approval.rejection is None:
                 continue
-            doubts = approval.causes - {"approval_rule", "unconfirmed_delete"}
-            if approval.rejection.targets:  # Doubted renames have gone on waiting, for a decision of their own.
-                doubts -= {"reassigned_ids"}
-            if not doubts and any(member.id == node_id for member in item.change.cascade):
+            needs_attention = not approval.rejection.named and not approval.causes.isdisjoint(_ACCIDENTS)
+            if not needs_attention and any(member.id == node_id for member in item.change.cascade):
                 return True
         return False
 

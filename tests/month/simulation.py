@@ -41,11 +41,12 @@ from tests.month.reports import (
     Explanations,
     build_writes,
     describe_decisions,
-    find_held_for_edits,
     find_leaving,
     find_spared,
     find_unwritten_renames,
+    list_held_for_edits,
     list_requests,
+    shows_loss,
 )
 from tests.month.servers import Servers
 from tests.month.verdicts import require_true_verdicts
@@ -55,7 +56,7 @@ from tests.support.removal_reasons import list_reasons, record_verdicts
 DAYS = 30
 MAX_CLOSING_ROUNDS = 6
 """One source can wait for another, which waits for a rejection to be lifted and then for an approval."""
-_STORY_DAYS = {*range(1, DAYS, 2), 10, 20, 30}
+_STORY_DAYS = {*range(1, DAYS, 2), 6, 10, 20, 30}
 _PATIENT_ROUNDS = 2
 _ATTEMPTS_AT_A_WRITE = 3
 _SOURCE_WEIGHTS = (3, 3, 3, 1, 3)
@@ -310,7 +311,7 @@ class Month:
             had_fault=had_fault or any(problem.code == WriteDeniedError.code for problem in status.problems),
             has_problems=bool(status.problems),
             unmatched_rows=status.unmatched_rows,
-            held_for_edits=find_held_for_edits(held),
+            held_for_edits=list_held_for_edits(held, prunes=self.model.sources[source].prune),
             postponed={line.destination_id for line in report.coverage if line.destination_id and line.due_at},
             already_deleted=already_deleted,
             report=Explanations(source, report, held, self.history, nodes, self.servers.list_open_runs()),
@@ -376,14 +377,20 @@ class Month:
         self.log.append(f"  review of {source}")
         async with self._checking_writes(source):
             await self.person.review(source, self.servers.read_nodes(), doubted=doubted)
+            self._note_decisions(source)
             await self.delivery.apply_queued_runs()
-            if _has_repair(self.person.approved):
-                self._unrepaired.discard(source)
-        if _has_repair(self.person.approved):
-            self.history.note_repair(source)
         for node_id, name in find_unwritten_renames(self.person.approved).items():
             self.history.note_approved_name(node_id, name)
         self._leaving[source] = find_leaving(await self.list_held(source))
+
+    def _note_decisions(self, source: str) -> None:
+        """Record which entered values the person has just agreed to lose."""
+        entered = self.history.entered
+        for change in self.person.approved:
+            entered.note_decision(entry for entry in entered.present if shows_loss(change, entry))
+        if _has_repair(self.person.approved):
+            self._unrepaired.discard(source)
+            self.history.note_repair(source)
 
     async def revert(self, run_id: str, run: Writes, *, is_immediate: bool) -> None:
         """Revert the run that has made some writes, and schedule its sync again."""

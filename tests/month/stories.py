@@ -27,11 +27,13 @@ from tests.month.actions import (
     edit_by_hand,
     edit_enriched_field,
     fill_in,
+    link_by_hand,
     miss_column,
     miss_row,
     relocate,
     rename,
     retire,
+    retire_edited_object,
     set_null,
     update_names,
 )
@@ -428,15 +430,69 @@ async def passes_in_grace_period(month: Month) -> bool:
     return True
 
 
-async def value_in_empty_field(month: Month) -> None:
-    """Somebody describes a device, monitoring gets that device too, and then its source has a description for a while.
+async def work_of_colleagues(month: Month) -> bool:
+    """People edit and tag the devices of a source, and one with an entered value is retired. She decides later."""
+    source = month.rng.choice([name for name in DEVICE_SOURCES if month.model.sources[name].prune])
+    for action in (edit_by_hand, link_by_hand, retire_edited_object):
+        month.note(action(month.build_scene(source)))
+    await month.deliver(source)
+    await month.review(source, is_hesitant=month.rng.random() < 0.5)
+    return True
 
-    This follows the end of the month, because it needs two sources without ``on_drift``, which few seeds have.
-    """
+
+# After the end of the month. These stories need particular settings, or leave objects that no sync prunes.
+
+
+async def run_epilogue(month: Month) -> None:
+    """Remove ``on_drift`` from the files of all sources, and tell the stories that follow."""
+    for settings in month.model.sources.values():
+        settings.on_drift, settings.former_on_drift = "default", "overwrite"
+    for source in (DEVICE_SOURCES[0], MONITORING):
+        await month.deliver(source)
+        month.model.sources[source].former_on_drift = None
+    for story in (value_in_empty_field, row_meets_hand_made_device, cut_off_export, edit_beside_strict_mirror):
+        month.log.append(f"Afterwards: {story.__name__}")
+        await story(month)
+
+
+async def row_meets_hand_made_device(month: Month) -> None:
+    """Somebody enters a device in Infrahub, with a description and a tag. Its row then has another description."""
+    scene = month.build_scene(DEVICE_SOURCES[0])
+    site = scene.pick_site()
+    device = month.model.add_device(scene.source, site)
+    site_node = scene.find_synced_node(site)
+    assert site_node is not None
+    fields = {"name": device.name, "serial": device.serial, "description": month.model.invent("manual")}
+    scene.create(DEVICE, {**fields, "site": site_node.id, "tags": [month.servers.tag_ids[TAGS[-1]]]})
+    month.note(Event(f"somebody enters {device} in Infrahub, and then it is added"))
+    await month.deliver(scene.source)
+    await month.review(scene.source)
+    await month.deliver(scene.source)
+
+
+async def cut_off_export(month: Month) -> None:
+    """An export ends early, and lacks five devices, which is less than half of them."""
+    scene = month.build_scene(DEVICE_SOURCES[0])
+    devices = [month.model.add_device(scene.source, scene.pick_site()) for _ in range(2 * MIN_MASS_LOSS)]
+    month.note(Event(f"{scene.source} gets {len(devices)} devices"))
+    await month.deliver(scene.source)
+    for is_hidden in (True, False):
+        for device in devices[MIN_MASS_LOSS:]:
+            device.is_hidden = is_hidden
+        month.note(Event(f"the export of {scene.source} is {'cut off' if is_hidden else 'whole again'}"))
+        await month.deliver(scene.source)
+
+
+async def edit_beside_strict_mirror(month: Month) -> None:
+    """Monitoring overwrites manual edits, and meets one in a field that another source owns."""
+    month.model.sources[MONITORING].on_drift = "overwrite"
+    await month.deliver(MONITORING)
+    assert await edit_of_shared_field(month)
+
+
+async def value_in_empty_field(month: Month) -> None:
+    """Somebody describes a device, monitoring gets it too, and then its source has a description for a while."""
     model, scene = month.model, month.build_scene(DEVICE_SOURCES[0])
-    for source in (scene.source, MONITORING):
-        model.sources[source].on_drift = "default"
-        model.sources[source].former_on_drift = None
     device = model.add_device(scene.source, scene.pick_site())
     device.description = None
     month.note(Event(f"{device} is added without a description"))
@@ -453,6 +509,8 @@ async def value_in_empty_field(month: Month) -> None:
     for description in (model.invent("text"), None):
         device.description = description
         month.note(Event(f"{device} is described as {description}"))
+        await month.deliver(scene.source)
+        await month.review(scene.source)
         await month.deliver(scene.source)
 
 
@@ -475,4 +533,5 @@ STORIES: tuple[Story, ...] = (
     late_revert,
     lagging_sheet,
     passes_in_grace_period,
+    work_of_colleagues,
 )

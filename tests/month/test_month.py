@@ -23,7 +23,7 @@ from tests.month.person import Person
 from tests.month.proposals import MonthWithProposals
 from tests.month.servers import run_servers
 from tests.month.simulation import Clock, Month
-from tests.month.stories import STORIES, value_in_empty_field
+from tests.month.stories import STORIES, run_epilogue
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.seeds import list_seeds
@@ -68,7 +68,7 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 keep_sessions([private_dsns["admin"]])  # Every run has a new writer.
                 try:
                     await month.run(STORIES)
-                    await value_in_empty_field(month)
+                    await run_epilogue(month)
                 finally:
                     close_sessions([private_dsns["admin"]])
                     # pytest shows this if the test fails.
