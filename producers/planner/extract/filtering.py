@@ -10,8 +10,12 @@ Such a filter is an error in the configuration rather than in a row. Planning th
 allowed to skip invalid rows.
 
 A filter may ask whether a key that no row has is empty, because many APIs omit empty values. In a CSV file or a
-workbook, however, every row has every column of the header. There, ``is_not_empty`` on a missing column is an error
-too. Otherwise, renaming a heading would exclude every row, and a pruning sync would delete their objects.
+workbook, however, every row has every column of the header. There, ``is_not_empty`` or ``has_value`` on a missing
+column is an error too. Otherwise, renaming a heading would exclude every row, and a pruning sync would delete their
+objects.
+
+The exception is the filter that ``init`` writes to make one rack for each name in a device's column ``Rack``. That
+column is optional: without it, the devices keep their links, and so their racks stay.
 """
 
 from __future__ import annotations
@@ -35,7 +39,7 @@ from producers.config.paths import (
 from producers.errors import InvalidRowError, PlanningError
 from producers.planner.extract.cells import convert_for_filter
 from producers.planner.extract.filter_values import ValueCheck
-from producers.planner.extract.mapping import EntryMapping
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 
 _NAMING_KEYS = ("value", "slug", "name", "id")
 """The keys by which people usually mean an object, best first."""
@@ -53,9 +57,12 @@ class FailedFilter(NamedTuple):
 class EntryFilters:
     """The filters of one entry during one read. Show each row to :meth:`observe` before asking about it."""
 
-    def __init__(self, entry: EntryMapping, *, is_text: bool) -> None:
+    def __init__(self, mapping: CompiledMapping, entry: EntryMapping, *, is_text: bool) -> None:
         self._is_update_only = entry.update_only
-        self._checks = [_FilterCheck(entry, condition, is_text=is_text) for condition in entry.filters]
+        self._checks = []
+        for condition in entry.filters:
+            needs_heading = is_text and _needs_heading(mapping, entry, condition)
+            self._checks.append(_FilterCheck(entry, condition, is_text=is_text, needs_heading=needs_heading))
 
     def observe(self, columns: Mapping[str, Any]) -> None:
         """Note which paths a row has, even if an earlier filter excludes it."""
@@ -137,10 +144,35 @@ class EntryFilters:
                 yield f"{check.location}.filters: no row of {check.row_set} has {'.'.join(check.condition.path)}"
 
 
+def _needs_heading(mapping: CompiledMapping, entry: EntryMapping, condition: CompiledFilter) -> bool:
+    """Return whether a test of emptiness is mistyped if the header of a sheet lacks its column."""
+    # The items of a list in a cell have no header, but the row that contains the list has one.
+    if count_parent_steps(condition.path) != len(entry.for_each):
+        return False
+    if condition.operation == "has_value":
+        return not _selects_peers(mapping, entry, condition.path)
+    return condition.operation == "is_not_empty"
+
+
+def _selects_peers(mapping: CompiledMapping, entry: EntryMapping, path: ColumnPath) -> bool:
+    """Return whether an entry makes objects that its own sheet links to, and a column names such objects."""
+    siblings = [other for other in mapping.entries if other.row_set == entry.row_set]
+    made_kinds = {other.kind for other in siblings}
+    is_linked = names_peers = False
+    for other in siblings:
+        for mapped in other.fields:
+            peer_kinds = mapping.kinds[other.kind].peer_kinds.get(mapped.name, ())
+            if other is not entry and entry.kind in peer_kinds:
+                is_linked = True
+            if path in mapped.input_paths and not made_kinds.isdisjoint(peer_kinds):
+                names_peers = True
+    return is_linked and names_peers
+
+
 class _FilterCheck:
     """One filter, and what it has seen of the rows so far. Only keys are kept, because a value may be a secret."""
 
-    def __init__(self, entry: EntryMapping, condition: CompiledFilter, *, is_text: bool) -> None:
+    def __init__(self, entry: EntryMapping, condition: CompiledFilter, *, is_text: bool, needs_heading: bool) -> None:
         self.condition = condition
         self.location = f"schema_mapping.{entry.index} ({entry.kind})"
         self.row_set = entry.row_set
@@ -149,8 +181,7 @@ class _FilterCheck:
         self._convert = convert_for_filter if is_text else None
         self._value_check = ValueCheck(condition, is_text=is_text)
         self._is_found = False
-        # The items of a list in a cell have no header, but the row that contains the list has one.
-        self._names_heading = is_text and count_parent_steps(condition.path) == len(entry.for_each)
+        self._needs_heading = needs_heading
         self._is_in_header = False
         # Where the path breaks off: the number of its parts that exist, and the keys that follow those.
         self._keys_by_depth: dict[int, set[str]] = {}
@@ -170,8 +201,7 @@ class _FilterCheck:
 
     @property
     def _lacks_required_heading(self) -> bool:
-        requires_heading = self._names_heading and self.condition.operation == "is_not_empty"
-        return requires_heading and self.is_absent and not self._is_in_header
+        return self._needs_heading and self.is_absent and not self._is_in_header
 
     def observe(self, columns: Mapping[str, Any]) -> None:
         if self._is_found:

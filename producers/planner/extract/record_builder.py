@@ -91,7 +91,7 @@ class RecordBuilder:
     """Builds the records of one entry during one read. Its ``filters`` must observe each row first."""
 
     def __init__(self, mapping: CompiledMapping, entry: EntryMapping, *, is_text: bool) -> None:
-        self.filters = EntryFilters(entry, is_text=is_text)
+        self.filters = EntryFilters(mapping, entry, is_text=is_text)
         self._mapping = mapping
         self._entry = entry
         self._is_text = is_text
