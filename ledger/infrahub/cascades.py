@@ -96,6 +96,7 @@ class DeleteGraph:
         links: The link ends in which each object is the holder or the peer.
         labels: The names of the objects, and of those that refer to them.
         refused: Why no plan may delete an object, as the rest of a sentence about it.
+        cable_ends: The links from cables to ports that block the port's delete for as long as the cable stays.
     """
 
     schema: DestinationSchema
@@ -103,6 +104,7 @@ class DeleteGraph:
     links: dict[str, set[Link]] = field(default_factory=lambda: defaultdict(set))
     labels: dict[str, str] = field(default_factory=dict)
     refused: dict[str, str] = field(default_factory=dict)
+    cable_ends: set[Link] = field(default_factory=set)
 
     def copy(self) -> DeleteGraph:
         """Return a graph whose links can be changed independently."""
@@ -170,6 +172,14 @@ class DeleteGraph:
             inbound = [link for link in self.links[node_id] if link.holder.id not in members]
             references += [link for link in inbound if link.is_dependency(self.schema)]
         return sorted(references)
+
+    def find_blocking_links(self, node_ids: Iterable[str]) -> list[Link]:
+        """Return the references and the cable ends that other objects would lose if these were deleted."""
+        members = set(node_ids)
+        links = set(self.find_references(members))
+        for node_id in members:
+            links.update(link for link in self.links[node_id] & self.cable_ends if link.holder.id not in members)
+        return sorted(links)
 
     def get_label(self, node_id: str) -> str:
         """Return an object's name in messages."""

@@ -1,4 +1,4 @@
-"""Allow a cable to be deleted while ports are still connected to it (ADR 0030).
+"""Allow a cable to be deleted while its ports stay, but not a port while its cable stays (ADR 0030).
 
 Normally, an object cannot be deleted while another object refers to it. For example, a device blocks the delete of its
 site. In the schema, a port refers to its cable in the same way, so the port would block the delete of the cable.
@@ -11,6 +11,9 @@ ports to the cable, no matter who created those references. There are three exce
 * The plan itself sets the port's cable field. If the field still names this cable, the delete is blocked. Otherwise,
   the port is updated first to remove the link, and the cable is deleted afterwards.
 * Switch sw1 is to be deleted too. The cable is then deleted only if the delete of sw1 goes ahead.
+
+The schema does not say that a cable depends on its ports. A sync nevertheless treats the cable's ends as references, so
+that a cable which stays blocks the delete of sw1. Only an update of the cable itself may take an end off it.
 """
 
 from __future__ import annotations
@@ -21,6 +24,8 @@ from ledger.core.text import format_sources
 from ledger.infrahub.cascades import DeleteGraph, Link, iter_links
 from ledger.infrahub.composition import Composition
 from ledger.infrahub.nodes import PeerPointer
+from ledger.plan.describe import format_object
+from ledger.plan.model import NODE_ID
 from producers.planner.match.declared import DeclaredObject
 from producers.planner.model import Matches, PlanningContext
 
@@ -39,6 +44,19 @@ def omit_cable_ends(context: PlanningContext, matches: Matches, graph: DeleteGra
             graph.labels[link.peer.id] = f"{graph.get_label(link.peer.id)}, according to {format_sources(*others)},"
         else:
             graph.remove_links([link])
+
+
+def protect_cable_ends(graph: DeleteGraph) -> None:
+    """Let the cables of the ports in a graph block the deletes of those ports."""
+    composition = Composition(graph.schema)
+    for port in graph.objects.values():
+        for port_end in iter_links(port):
+            for link in port_end.list_ends(graph.schema)[1:]:
+                if composition.is_cable_end(link):
+                    cable = link.holder
+                    identity = port.peer_identities.get(cable.id) or {NODE_ID: cable.id}
+                    graph.labels.setdefault(cable.id, format_object(cable.kind, identity))
+                    graph.cable_ends.add(link)
 
 
 def find_replaced_cables(graph: DeleteGraph, objects: Sequence[DeclaredObject]) -> set[str]:

@@ -8,7 +8,8 @@ device. It also silently removes optional references to all the deleted objects.
 delete of a root in two cases:
 
 * The cascade contains an object that must stay.
-* The root, or an object in its cascade, is referenced by an object that is not being deleted.
+* The root, or an object in its cascade, is referenced by an object that is not being deleted. In a sync, a cable
+  counts as referring to its ports (see ``cables``).
 
 For example, suppose that the roots are a device and its site. The device refers to the site, so the device and its
 interfaces are deleted first. If one interface must stay, the device cannot be deleted. The device then blocks the
@@ -119,7 +120,7 @@ def plan_deletes(
 
 def _find_affected(graph: DeleteGraph, root: str) -> set[str]:
     cascade = graph.get_cascade(root)
-    return {*graph.omit_derived(cascade), *(link.holder.id for link in graph.find_references(cascade))}
+    return {*graph.omit_derived(cascade), *(link.holder.id for link in graph.find_blocking_links(cascade))}
 
 
 def _explain_protected(context: PlanningContext, graph: DeleteGraph, node_id: str) -> str | None:
@@ -288,7 +289,7 @@ def _list_blockers(
         if reason:
             subject = "it" if member == root else f"that would also delete {graph.get_label(member)}, which"
             blockers.append(f"{subject} {reason}")
-    references = [link for link in graph.find_references(cascade) if link.holder.id not in deleted_ids]
+    references = [link for link in graph.find_blocking_links(cascade) if link.holder.id not in deleted_ids]
     return blockers + sorted(_describe_reference(graph, root, link) for link in references)
 
 
