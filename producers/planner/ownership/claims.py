@@ -19,6 +19,9 @@ An error in a row does not mean that the source has removed a value. Earlier cla
   provided that they stay in Infrahub (:func:`_list_staying_peers`).
 * If the plan skips the change to an object, the source keeps every claim that came from the object's row
   (:func:`_carry_over`). Such an object is called *untouched*.
+
+A link to an object that the plan deletes stays in the claim too (:func:`_keep_links_to_deleted_peers`). The ledger
+drops that link by itself once the delete is applied.
 """
 
 from __future__ import annotations
@@ -35,7 +38,7 @@ from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.ids import TargetId
 from ledger.plan.values import omit_blanks
 from producers.planner.match.row_ids import choose_issuers
-from producers.planner.model import DesiredObject, ObjectId, PlanningContext
+from producers.planner.model import DesiredObject, End, ObjectId, PlanningContext
 from producers.planner.ownership.edits import EditFinder
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.ownership.unstated import UnstatedValueFinder
@@ -46,16 +49,20 @@ def build_claim_changes(
     context: PlanningContext,
     resolution: Resolution,
     unstated_finder: UnstatedValueFinder,
-    untouched: Set[str],
     problems: Problems,
+    *,
+    untouched: Set[str],
+    deleted: Set[str],
+    changed_fields: Set[End],
 ) -> list[ClaimChange]:
     """Return the claims that are new, different or released, or that take over a field.
 
-    The claims on the ``untouched`` nodes stay as they are, because the plan skips a change to those nodes.
+    The claims on the ``untouched`` nodes stay as they are, because the plan skips a change to those nodes. The plan
+    removes the ``deleted`` nodes, and its creates and updates change the ``changed_fields``.
     """
     claims = context.claims
     planned = _PlannedClaims(context, resolution, problems)
-    builder = _ChangeBuilder(context, resolution, planned, unstated_finder, untouched)
+    builder = _ChangeBuilder(context, resolution, planned, unstated_finder, untouched, deleted, changed_fields)
     unseen = _find_unseen_nodes(context)  # The merge of this branch must not release them.
     # A person may have removed a released value, in a field that no other source reads.
     released = sorted((claims.released - claims.dropped) & context.destination.nodes.keys())
@@ -114,12 +121,16 @@ class _ChangeBuilder:
         planned: _PlannedClaims,
         unstated_finder: UnstatedValueFinder,
         untouched: Set[str],
+        deleted: Set[str],
+        changed_fields: Set[End],
     ) -> None:
         self._context = context
         self._forced = resolution.forced
         self._planned = planned
         self._unstated_finder = unstated_finder
         self._untouched = untouched
+        self._deleted = deleted
+        self._changed_fields = changed_fields
         self._edits = EditFinder(context, resolution.matches)
         self._with_blanks = _find_blanks_to_release(context)
         self._enriched_kinds = {kind for kind, mapped in context.mapping.kinds.items() if mapped.update_only}
@@ -135,6 +146,7 @@ class _ChangeBuilder:
             if previous is not None and self._untouched:
                 claim = _carry_over(context, object_id, previous, stated, self._untouched)
             claim = _keep_earlier_values(claim, previous, self._planned.get_skipped_values(object_id))
+            claim = self._keep_links_to_deleted_peers(object_id, claim, previous)
             claim = self._unstated_finder.keep_unstated(object_id, claim, stated)
             claim = self._unstated_finder.remember_unmapped(object_id, claim)
             is_repeated = _is_same(claim, previous)
@@ -184,6 +196,20 @@ class _ChangeBuilder:
             # The writer refuses the plan if these owners or their values have changed since the review.
             contested=state.find_contested(context.source, claim) if state else {},
         )
+
+    def _keep_links_to_deleted_peers(self, node_id: str, claim: Claim | None, previous: Claim | None) -> Claim | None:
+        """Return the claim of a row with the earlier links that only the delete of their peer ends.
+
+        A port's claim has the link to its cable, although the cable's row supplies it. If the claim gave that link up,
+        every edit of the port would depend on the cable's delete, which can wait or be rejected.
+        """
+        if claim is None or previous is None or not claim.has_row or not self._context.is_sync:
+            return claim
+        for name, peer_id in previous.links.items():
+            ends_with_peer = peer_id in self._deleted and (node_id, name) not in self._changed_fields
+            if ends_with_peer and name not in claim.links:
+                claim = claim.model_copy(update={"links": claim.links | {name: peer_id}})
+        return claim
 
 
 def _outranks_an_owner(context: PlanningContext, object_id: ObjectId, names: Collection[str]) -> bool:
