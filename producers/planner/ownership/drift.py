@@ -3,31 +3,29 @@
 Suppose that a person has changed the serial of device sw1 in Infrahub. The ``edits`` module detects the edit. The
 ``on_drift`` policy then decides what happens:
 
-=============  ====================================  =====================================
-``on_drift``   The source still has the old serial   The source has changed its serial too
-=============  ====================================  =====================================
-``overwrite``  The edit is overwritten, with a note  The edit is overwritten, with a note
-``hold``       The write waits for approval          The write waits for approval
-``keep``       The edit is kept                      The write waits for approval
-=============  ====================================  =====================================
+=============  ===============================  ================================  =========================
+``on_drift``   The source has the old serial    The source has a new serial       The source has no serial
+=============  ===============================  ================================  =========================
+``hold``       The write waits for a decision   The write waits for a decision    The edit is kept
+``keep``       The edit is kept                 The write waits for a decision    The edit is kept
+``overwrite``  The edit is overwritten          The edit is overwritten           The edit is overwritten
+=============  ===============================  ================================  =========================
 
-If ``on_drift`` is not set, the policy is ``overwrite``, with one exception. Suppose that sw1 was synced without a
-serial, and that a person entered a serial later. The source never supplied a serial, so its blank cell is not a request
-to remove one. The default for that attribute is therefore ``keep`` until the source has a value. The ledger does not
-record blank cells, so the kept serial continues to count as a manual edit.
+The default is ``hold``. A blank cell says only that the source has no value, so it is not a request to remove what a
+person has entered. The same goes for a link or a tag that the source lacks, unless the source needs its place.
 
 If another source owns the field, the policies of both sources apply, and the more cautious result wins. Null values and
 lists have no owner. For such a field, the planner applies the policy of every source that maps the field. If a source
 has released ownership of the value, its policy applies too.
 
-A hand-written document sets each value deliberately. If the policy is to keep an edit, the document's value is
-therefore submitted for approval instead of being skipped.
+A document or a revert sets each value deliberately, so only the recorded policies of syncs apply to it. If such a
+policy is to keep an edit, the write waits for a decision instead of being skipped.
 
 A ``create_only`` field of an existing object is never overwritten. An edit that a person has chosen to keep is not
 overwritten either (see ``kept_edits``).
 
 The planner first calls :func:`keep_edits`, which removes the kept fields from the writes. Once the writes are final,
-:func:`find_undone_edits` adds the notes and marks the writes that need approval. Key fields cannot be removed from a
+:func:`find_undone_edits` adds the notes and marks the writes that must wait. Key fields cannot be removed from a
 write, so ``kept_keys`` handles them in an earlier stage.
 """
 
@@ -63,7 +61,6 @@ from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.ownership.kept_edits import KeptEdits
 
 _HOLD = Hold(cause="manual_edit", reason="it would overwrite manual edits in Infrahub")
-_DEFAULT_POLICY: DriftPolicy = "overwrite"
 
 
 class Verdict(IntEnum):
@@ -94,7 +91,7 @@ class UndoneEdits:
 
 def collect_drift_policies(context: PlanningContext) -> DriftPolicies:
     """Return the policies that a plan records for the other sources."""
-    default = context.sync.on_drift or _DEFAULT_POLICY
+    default = _get_policy(context)
     policies: list[tuple[str, DriftPolicy]] = []
     for entry in context.mapping.entries:
         policies.append((entry.kind, default))
@@ -191,8 +188,7 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
         # Even with ``keep``, a person decides, because keeping the deletion also skips the dependent rows.
         claimants = context.claims.list_other_claimants(deleted_id)
         others = _list_other_policies(context, [(source, draft.row.kind) for source in claimants])
-        policy = context.sync.on_drift or _DEFAULT_POLICY
-        if _apply_policies(context, [Edit.REPLACE], [policy, *others]) is Verdict.HOLD:
+        if _apply_policies(context, [Edit.REPLACE], [_get_policy(context), *others]) is Verdict.HOLD:
             holds[draft.record] = _HOLD
         # Only the claim on the old node shows the deletion, so it must not be released before the create.
         if not context.overwrites_drift:  # A loss in a restore is not an edit, even if the create is skipped.
@@ -274,15 +270,8 @@ class DriftJudge:
             return Verdict.KEEP
         edit = self._edits.find_value_edit(node, name, wanted)
         others = self._list_binding_policies([(PeerPointer(node.kind, node.id), name)])
-        policy = field.on_drift or self._context.sync.on_drift or self._choose_default_policy(node, name, wanted)
-        return _apply_policies(self._context, [edit], [policy, *others])
-
-    def _choose_default_policy(self, node: NodeRecord, name: str, wanted: Any) -> DriftPolicy:
-        # A document or a revert asks for its null explicitly, whereas a row has a blank wherever nothing is known.
-        is_blank_cell = self._context.is_sync and is_blank(wanted)
-        if is_blank_cell and self._edits.is_filled_in_by_hand(node, name):
-            return "keep"
-        return _DEFAULT_POLICY
+        policy = field.on_drift or _get_policy(self._context)
+        return _apply_policies(self._context, [edit], [policy, *others], only_removes=is_blank(wanted))
 
     def _judge_peers(
         self, row: Row, node: NodeRecord | None, name: str, wanted: Iterable[ObjectRef]
@@ -310,12 +299,15 @@ class DriftJudge:
             return Verdict.KEEP
 
         field_policies = [mapped.on_drift for mapped in (field, peer_field) if mapped is not None and mapped.on_drift]
-        policies = field_policies or [self._context.sync.on_drift or _DEFAULT_POLICY]
+        policies = field_policies or [_get_policy(self._context)]
         edits = self._edits.find_link_edits(change)
+        if all(edit is Edit.NONE for edit in edits):
+            return Verdict.WRITE
         ends = [(PeerPointer(kind, change.node.id if change.node else ""), change.name)]
         if change.reverse is not None:
             ends.append((change.peer, change.reverse.name))
-        return _apply_policies(self._context, edits, [*policies, *self._list_binding_policies(ends)])
+        policies += self._list_binding_policies(ends)
+        return _apply_policies(self._context, edits, policies, only_removes=self._edits.is_plain_removal(change))
 
     def _list_binding_policies(self, ends: Sequence[tuple[PeerPointer, str]]) -> list[DriftPolicy]:
         """Return the policies of other sources for an attribute, or for the ends of one link."""
@@ -346,18 +338,27 @@ def _list_other_policies(context: PlanningContext, keys: Iterable[tuple[str, str
     return [recorded.get(source, {}).get(path, "overwrite") for source, path in keys if source != context.source]
 
 
-def _apply_policies(context: PlanningContext, edits: Iterable[Edit], policies: Iterable[DriftPolicy]) -> Verdict:
+def _get_policy(context: PlanningContext) -> DriftPolicy:
+    """Return the policy for the fields that have none of their own."""
+    if not context.is_sync:
+        return "overwrite"
+    return context.sync.on_drift or "hold"
+
+
+def _apply_policies(
+    context: PlanningContext, edits: Iterable[Edit], policies: Iterable[DriftPolicy], *, only_removes: bool = False
+) -> Verdict:
     if context.overwrites_drift:
         policies = ["overwrite"]
-    verdict = max(_apply_policy(edit, policy) for edit, policy in product(edits, policies))
-    return verdict if context.is_sync else min(verdict, Verdict.HOLD)
+    verdicts = [_apply_policy(edit, policy, only_removes=only_removes) for edit, policy in product(edits, policies)]
+    return max(verdicts) if context.is_sync else min(max(verdicts), Verdict.HOLD)
 
 
-def _apply_policy(edit: Edit, policy: DriftPolicy) -> Verdict:
+def _apply_policy(edit: Edit, policy: DriftPolicy, *, only_removes: bool) -> Verdict:
     if edit is Edit.NONE:
         return Verdict.WRITE
     if policy == "overwrite":
-        return Verdict.WRITE if edit is Edit.ERASE else Verdict.UNDO
-    if policy == "keep" and edit in (Edit.REPAIR, Edit.ERASE):
+        return Verdict.WRITE if edit is Edit.ADOPT else Verdict.UNDO
+    if only_removes or (policy == "keep" and edit is Edit.REPAIR):
         return Verdict.KEEP
     return Verdict.HOLD

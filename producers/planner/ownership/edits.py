@@ -5,10 +5,8 @@ field that differs from its baseline was edited manually. Suppose that a run wro
 that Infrahub now has ``B``. Writing ``A`` again *repairs* the edit, and writing a new value ``C`` *replaces* the edit.
 If Infrahub still had ``A``, writing ``C`` would be an ordinary update.
 
-The ledger does not record a source's blank cells, so a field without a baseline is expected to be empty. This rule does
-not apply when the source *adopts* an object, which means that it syncs an existing Infrahub object for the first time.
-Overwriting the values of that object is an ordinary update. However, clearing one of its values is classified as
-*erasing* the value.
+The ledger does not record a source's blank cells, so a field without a baseline is expected to be empty. An object that
+the source *adopts* has no baselines, however. The ``adoption`` module decides whether its values count as edits.
 
 A link has two sides, such as a device's ``site`` and the site's ``devices``. The ledger records the link on each side
 that can point to only one object. The device's ``site`` is therefore checked, even if the source maps the site's
@@ -34,6 +32,7 @@ from ledger.plan.claims import FoundValues
 from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import End, Matches, ObjectId, PlanningContext
+from producers.planner.ownership.adoption import Adoptions
 
 
 class Edit(Enum):
@@ -42,7 +41,7 @@ class Edit(Enum):
     NONE = auto()  # There is no edit, or no baseline to show one.
     REPAIR = auto()  # It restores the value from before the edit.
     REPLACE = auto()  # It sets a value that the source has changed since.
-    ERASE = auto()  # It empties a field that an object had before the source adopted it.
+    ADOPT = auto()  # It replaces or removes what an object had before the source adopted it.
 
 
 class PeerChange(NamedTuple):
@@ -71,6 +70,7 @@ class EditFinder:
         self._claims = context.claims
         self._nodes = context.destination.nodes
         self._matches = matches
+        self._adoptions = Adoptions(context, matches)
         self._get_baseline = lru_cache(context.claims.get_baseline)  # A list asks once for each of its peers.
 
     def find_value_edit(self, node: NodeRecord, name: str, wanted: Any) -> Edit:
@@ -80,19 +80,9 @@ class EditFinder:
         if self._has_value(node, name, expected):
             return Edit.NONE
         if name not in baseline and self._is_adopted(node, name):
-            return Edit.ERASE if is_blank(wanted) else Edit.NONE
-        if is_blank(wanted) and self._claims.find_source_blocking_clear(node.id, name):
-            return Edit.REPAIR  # The baseline is another source's value, so the blank is nothing new.
+            return self._find_adoption_edit(node, only_removes=is_blank(wanted))
         attribute = self._context.schema.kinds[node.kind].attributes[name]
         return Edit.REPAIR if same_value(attribute, wanted, expected) else Edit.REPLACE
-
-    def is_filled_in_by_hand(self, node: NodeRecord, name: str) -> bool:
-        """Return whether an attribute of a synced object has a value, although its baseline is blank or absent."""
-        state = self._claims.get(node.id)
-        if state is None or not state.was_synced:
-            return False
-        expected = self._get_baseline(node.id).values.get(name)
-        return is_blank(expected) and not self._has_value(node, name, expected)
 
     def find_link_edits(self, change: PeerChange) -> list[Edit]:
         """Return what a change does on each single end that already exists or, if there is none, to the link itself."""
@@ -107,7 +97,24 @@ class EditFinder:
         # The row that sets the link counts, even for the peer's end. If sites list their devices, a device that a
         # person adds to a mapped site is an edit, although no source may map devices.
         is_new_row = node is None or self._is_adopted(node, change.name)
-        return [self._find_end_edit(end, is_new_row=is_new_row, empties=change.empties) for end in ends]
+        return [self._find_end_edit(end, change, is_new_row=is_new_row) for end in ends]
+
+    def is_plain_removal(self, change: PeerChange) -> bool:
+        """Return whether a change removes a link only because the source lacks it, and not to make room for another.
+
+        A tag can always stay. A tenant can stay if the cell is blank. A third end of a cable cannot.
+        """
+        node, peer, reverse = change.node, change.peer, change.reverse
+        if change.is_added or node is None:
+            return False
+        if _is_limited(self._context.schema.kinds[node.kind].relationships[change.name]):
+            if not change.empties:
+                return False
+            # Only a peer's row could still fill this end, so the index is needless unless the other end is mapped.
+            is_mapped_by_peer = reverse is not None and self._context.mapping.has_field(peer.kind, reverse.name)
+            if is_mapped_by_peer and (node.id, change.name) in self._filled_ends:
+                return False
+        return reverse is None or not _is_limited(reverse) or (peer.id, reverse.name) not in self._filled_ends
 
     def list_holders(self, change: PeerChange) -> list[ObjectId]:
         """Return the present and the wanted peer of a link's far end, if that is a single end of an existing node."""
@@ -202,12 +209,13 @@ class EditFinder:
         others = claims.list_other_claimants(node.id)
         return not any(f"{node.kind}.{name}" in claims.drift_policies.get(source, ()) for source in others)
 
-    def _find_end_edit(self, end: End, *, is_new_row: bool, empties: bool) -> Edit:
+    def _find_adoption_edit(self, node: NodeRecord, *, only_removes: bool) -> Edit:
+        is_ordinary_update = not only_removes and self._adoptions.may_overwrite(node)
+        return Edit.NONE if is_ordinary_update else Edit.ADOPT
+
+    def _find_end_edit(self, end: End, change: PeerChange, *, is_new_row: bool) -> Edit:
         node_id, name = end
         baseline = self._get_baseline(node_id).links
-        is_adopted = name not in baseline and is_new_row
-        if is_adopted and not empties:
-            return Edit.NONE
         expected_id, current_id = baseline.get(name), self._find_current_peer(end)
         if current_id == expected_id:  # Both are None if the end is empty, as expected.
             return Edit.NONE
@@ -216,8 +224,8 @@ class EditFinder:
         is_lost_with_peer = current_id is None and expected_id not in self._nodes
         if is_lost_with_peer:  # The deletion of the peer is the edit, not the empty end.
             return Edit.NONE
-        if is_adopted:  # Another row may give the end a peer.
-            return Edit.NONE if end in self._wanted_peers else Edit.ERASE
+        if name not in baseline and is_new_row:
+            return self._find_adoption_edit(self._nodes[node_id], only_removes=self.is_plain_removal(change))
         if end not in self._wanted_peers and self._claims.find_source_blocking_clear(*end):
             return Edit.REPAIR  # The baseline is another source's link, so the null is nothing new.
         return Edit.REPAIR if self._wanted_peers.get(end) == expected_id else Edit.REPLACE
@@ -226,8 +234,7 @@ class EditFinder:
         """Judge a link without a single end, such as a tag.
 
         If the write adds a link that is in the baseline of either end, a person has removed that link. If the write
-        removes a link that is in neither baseline, a person has added that link. The exception is a newly adopted
-        object for which the source has its own peers.
+        removes a link that is in neither baseline, a person has added that link.
         """
         node, peer, reverse = change.node, change.peer, change.reverse
         if node is None:
@@ -241,7 +248,7 @@ class EditFinder:
         if is_expected or is_from_profile:
             return Edit.NONE
         if self._is_adopted(node, change.name):
-            return Edit.ERASE if change.empties else Edit.NONE
+            return self._find_adoption_edit(node, only_removes=self.is_plain_removal(change))
         return Edit.REPAIR
 
     # The peers of single ends. The indexes are built only if a plan needs them.
@@ -273,3 +280,22 @@ class EditFinder:
                 for ref in refs:
                     peers |= self._context.find_single_ends(row.kind, (object_id, name), self._matches.get_pointer(ref))
         return peers
+
+    @cached_property
+    def _filled_ends(self) -> set[End]:
+        """The ends with a limited number of peers to which the source gives a peer, whichever end is mapped."""
+        ends: set[End] = set()
+        for row in self._matches.rows:
+            relationships = self._context.schema.kinds[row.kind].relationships
+            for name, refs in row.peers.items():
+                if refs and _is_limited(relationships[name]):
+                    ends.add((self._matches.get_id(row.ref), name))
+                for peer in map(self._matches.get_pointer, refs):
+                    reverse = self._context.mapping.get_reverse(row.kind, name, peer.kind)
+                    if reverse is not None and _is_limited(reverse):
+                        ends.add((peer.id, reverse.name))
+        return ends
+
+
+def _is_limited(end: Relationship) -> bool:
+    return end.cardinality == "one" or bool(end.max_count)
