@@ -207,11 +207,16 @@ def require_terminal(subject: str, next_action: str) -> None:
 
 def ask(question: str) -> bool:
     """Ask a question on the terminal. The default answer is no."""
+    return read_answer(f"{question} [y/N] ") in ("y", "yes")
+
+
+def read_answer(prompt: str) -> str:
+    """Return the next line from the terminal, in lower case. It is empty at the end of the input."""
     # The SIGINT handler of asyncio would not interrupt the prompt.
     previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
-        stderr.print(f"{question} [y/N] ", end="")
-        return sys.stdin.readline().strip().lower() in ("y", "yes")
+        stderr.print(prompt, end="")
+        return sys.stdin.readline().strip().lower()
     except KeyboardInterrupt:
         raise typer.Abort from None
     finally:

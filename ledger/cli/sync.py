@@ -28,6 +28,7 @@ from ledger.cli.options import (
     WaitTimeoutOption,
     YesOption,
     ask,
+    read_answer,
     require_terminal,
     with_option_groups,
 )
@@ -68,7 +69,9 @@ from ledger.review.summary import print_filtered_rows, print_selected, print_unm
 from producers.planner.result import Plan
 
 if TYPE_CHECKING:
-    from ledger.app.sync.passes import SyncResult
+    from ledger.app.sync.passes import EditDecision, SyncResult
+
+_EDIT_DECISIONS: tuple[EditDecision, ...] = ("overwrite", "keep", "later")
 
 
 @with_option_groups
@@ -98,8 +101,8 @@ def sync(
 
     To delete objects that have left the source, add --prune.
 
-    Changes that look like an accident, such as deleting most devices, need a separate confirmation. With --yes, those
-    changes wait for `approve`, and the exit code is 7.
+    Changes that look like an accident, such as deleting most devices, need a separate confirmation. So does overwriting
+    a manual edit in Infrahub. With --yes, those changes wait for `approve` or `reject`, and the exit code is 7.
     """
     from ledger.app.sync.passes import (  # The planner is slow to import, and the help does not need it.
         Prompts,
@@ -123,7 +126,9 @@ def sync(
         dialogue = _Dialogue(app.settings, view, is_attended=not yes, propose=manual.deliver == "proposed_change")
         prompts = Prompts(dialogue.preview, waiting=dialogue.waiting)
         if not yes:
-            prompts = replace(prompts, confirm=dialogue.confirm, release=dialogue.release)
+            prompts = replace(
+                prompts, confirm=dialogue.confirm, release=dialogue.release, decide_edits=dialogue.decide_edits
+            )
         wait = WaitOptions(wait_timeout, dialogue.stop, dialogue.detach)
         result = await run_sync(app, source, options, prompts=prompts, reason=reason, policy=policy, wait=wait)
         dialogue.print_result(result, manual.target)
@@ -185,6 +190,18 @@ class _Dialogue:
         verb = "Propose" if self._propose and not is_direct else "Apply"
         effect = label_plan(review.plan.content, manifest.holds or ()).approve
         return ask(f"{verb} these waiting changes to {manifest.destination_binding} ({effect})?")
+
+    def decide_edits(self, review: Review) -> EditDecision:
+        """Ask what to do about the manual edits that the held changes would overwrite."""
+        manifest = review.plan.manifest
+        title = label_plan(review.plan.content, manifest.holds or ()).title
+        route = ", through a Proposed Change" if self._propose else ""
+        stderr.print(f"{title}{route}?")
+        while True:
+            answer = read_answer("Answer overwrite, keep or later (the default): ") or "later"
+            for decision in _EDIT_DECISIONS:
+                if decision.startswith(answer):
+                    return decision
 
     def print_result(self, result: SyncResult, target: Target) -> None:
         """Print the runs of a pass, its problems and what to do next."""

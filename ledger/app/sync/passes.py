@@ -10,8 +10,8 @@ takes these steps:
    or closed.
 4. Return to step 1 if a new plan can make more progress, for example by skipping a write that Infrahub refused. Each
    iteration is called a *round*.
-5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, return to
-   step 1.
+5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, or the person
+   at the terminal keeps the manual edits that it would overwrite, return to step 1.
 6. Repair links after a failure. To replace an object, a run first removes the links to the old object. If the run then
    fails, this step restores those links.
 
@@ -40,6 +40,7 @@ from consumers.writer.server import UnknownAddressError
 from ledger.app.apply import commit_plan, wait_for_run
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
+from ledger.app.operator_backend import get_operator_backend
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, prepare_source, report_warnings
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
@@ -82,6 +83,7 @@ from producers.planner.result import Plan
 MAX_REPLANS = 10
 
 Outcome = Literal["unchanged", "declined", "duplicate", "committed"]
+EditDecision = Literal["overwrite", "keep", "later"]
 
 
 class SyncResult(BaseModel):
@@ -122,6 +124,8 @@ class Prompts:
         preview: Receives each plan before it is committed.
         confirm: Decides whether a safe plan is applied. Without it, the plan is applied.
         release: Decides whether to approve held changes that need no approver. Without it, they wait.
+        decide_edits: Is asked instead of ``release`` if the changes wait only because they would overwrite manual
+            edits. After ``keep``, the pass plans again, so that the objects' other changes are applied.
         waiting: Returns a context manager that is active while the pass waits for, or executes, the source's earlier
             runs.
     """
@@ -130,6 +134,7 @@ class Prompts:
     confirm: Callable[[Review], bool] | None = None
     release: Callable[[Review], bool] | None = None
     waiting: Callable[[], AbstractContextManager[object]] = nullcontext
+    decide_edits: Callable[[Review], EditDecision] | None = None
 
 
 async def run_sync(
@@ -366,7 +371,7 @@ class Pass:
 
     async def run(self) -> SyncResult:
         """Run the pass and record it as the status of the sync."""
-        may_release = self.prompts.release is not None
+        may_release = self.prompts.release is not None or self.prompts.decide_edits is not None
         retry_policy = self._choose_retry_policy(earlier=())
         shortcut = Shortcut(self.context, self.source, self.options, self.policy, retry_policy, may_release)
         async with self._recording_failure():
@@ -438,8 +443,7 @@ class Pass:
                 if not self._should_plan_held_changes_again(current, earlier):
                     break
                 current = current.end_with_held_run()
-            run = current.runs[-1]
-            self.context.reporter.info(f"Run {run.run_id} ended as {run.status}. The sync is creating a new plan.")
+            self.context.reporter.info(f"{_describe_ending(current.runs[-1])}. The sync is creating a new plan.")
             self._discard_unused_plans(current)
             earlier.append(current)
         self._discard_unused_plans(current)
@@ -536,8 +540,12 @@ class Pass:
         return _has_failed_write(run) and self.options.continue_on_error
 
     def _should_plan_held_changes_again(self, current: _Round, earlier: Sequence[_Round]) -> bool:
-        """Return whether the held plan was refused and a new plan could succeed, as after another source's run."""
-        if current.held_run is None or current.held_run.state is not RunState.REFUSED:
+        """Return whether a new plan could succeed where the held plan was refused, or its edits were kept."""
+        if current.held_run is None:
+            return False
+        if _has_kept_edits(current.held_run):
+            return current.plan.is_repeatable and len(earlier) < MAX_REPLANS
+        if current.held_run.state is not RunState.REFUSED:
             return False
         return self._should_plan_again(current.end_with_held_run(), earlier)
 
@@ -592,15 +600,30 @@ class Pass:
 
     async def _offer_release(self, run: Run, held_plan: Plan, review: Review) -> Run:
         """Ask whether to apply a run that waits with the changes of a held plan. Return the run as it is afterwards."""
-        if self.prompts.release is None or not await _can_release(run, held_plan):
+        is_about_edits = run.approval is not None and run.approval.is_about_edits
+        ask = (self.prompts.decide_edits if is_about_edits else None) or self.prompts.release
+        if ask is None or not await _can_release(run, held_plan):
             return run
         if held_plan.duplicate_of is not None:  # Show an earlier pass's request again only when asking about it.
             self._preview(review)
-        if not self.prompts.release(review):
+        answer = ask(review)
+        if answer == "keep":
+            return await self._keep_edits(run)
+        if answer not in (True, "overwrite"):
             return run
         reason = self.reason or "Confirmed during sync"
         await get_backend(self._committer).release(self._binding, run.run_id, run.plan_checksum, reason)
         return await wait_for_run(self.context, run.run_id, self.wait)
+
+    async def _keep_edits(self, run: Run) -> Run:
+        await get_operator_backend(self._committer).reject(
+            run.run_id,
+            reason=self.reason or "Kept during sync",
+            only=(),
+            expected_checksum=run.plan_checksum,
+            target=Target(self._binding.url, self._binding.branch),
+        )
+        return await self._backend.get_run(run.run_id)
 
     # Step 6: a failed replacement
 
@@ -760,6 +783,14 @@ async def _can_release(run: Run, shown: Plan) -> bool:
 
 async def _compute_fingerprint(plan: Plan) -> str:
     return await asyncio.to_thread(lambda: fingerprint_plan(load_plan_artifact(plan.run_dir)))
+
+
+def _describe_ending(run: Run) -> str:
+    return "The manual edits are kept" if _has_kept_edits(run) else f"Run {run.run_id} ended as {run.status}"
+
+
+def _has_kept_edits(run: Run) -> bool:
+    return run.state is RunState.REJECTED and run.keeps_edits
 
 
 def _has_failed_write(run: Run) -> bool:

@@ -47,6 +47,7 @@ from ledger.plan.values import is_blank, same_value
 from producers.planner.extract.mapping import FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.match.missing_nodes import find_recreated_nodes
+from producers.planner.match.renames import depends_on_doubted_id
 from producers.planner.model import (
     Dependency,
     DesiredObject,
@@ -147,15 +148,16 @@ def keep_edits(context: PlanningContext, matches: Matches, drafts: Sequence[Draf
     judge = DriftJudge(context, matches)
     reduced = {}
     for draft in drafts:
-        item = draft.desired
-        identifiers = context.mapping.kinds[item.row.kind].identifiers
-        for name in _list_fields_to_judge(context, draft):
-            if name in identifiers:
-                continue
-            if name in item.peers and item.kind.relationships[name].cardinality == "many":
-                item = _keep_peers(matches, item, name, judge.find_kept_peers(item, name))
-            elif judge.judge_field(item, name) is Verdict.KEEP:
-                item = note_kept(item.without(name), name)
+        identifiers = context.mapping.kinds[draft.row.kind].identifiers
+        names = [name for name in _list_fields_to_judge(context, draft) if name not in identifiers]
+        item, kept_names = _leave_out(judge, matches, draft.desired, names, Verdict.KEEP)
+        for name in kept_names:
+            item = note_kept(item, name)
+        # One answer cannot settle two questions, so the edits of a doubted rename are asked about after the rename.
+        if matches.holds.writes and draft.node is not None and depends_on_doubted_id(matches, [draft.row.ref]):
+            item, postponed_names = _leave_out(judge, matches, item, names, Verdict.HOLD)
+            for name in postponed_names:
+                item = _note_edit(item, name, f"a later sync asks about the manual edit of `{name}`")
         if item is not draft.desired:
             reduced[item.id] = item
     return reduced
@@ -198,12 +200,13 @@ def find_undone_edits(context: PlanningContext, matches: Matches, drafts: Sequen
 
 def note_kept(item: DesiredObject, name: str) -> DesiredObject:
     """Return an object with the reason why a field differs from its row."""
-    is_create_only = item.record.entry.get_field(name).create_only
-    reason = f"the manual edit of `{name}` stays, although the source has a different value"
-    if is_create_only:
-        reason = f"its {name} is create_only, so it is not updated"
-    kept_edits = item.kept_edits if is_create_only else item.kept_edits | {name}
-    return replace(item, kept=(*item.kept, reason), kept_edits=kept_edits)
+    if item.record.entry.get_field(name).create_only:
+        return replace(item, kept=(*item.kept, f"its {name} is create_only, so it is not updated"))
+    return _note_edit(item, name, f"the manual edit of `{name}` stays, although the source has a different value")
+
+
+def _note_edit(item: DesiredObject, name: str, reason: str) -> DesiredObject:
+    return replace(item, kept=(*item.kept, reason), kept_edits=item.kept_edits | {name})
 
 
 def _list_fields_to_judge(context: PlanningContext, draft: Draft) -> Sequence[str]:
@@ -214,14 +217,28 @@ def _list_fields_to_judge(context: PlanningContext, draft: Draft) -> Sequence[st
     return [name for name, peers in draft.links.items() if any(peer.id in nodes for peer in peers)]
 
 
+def _leave_out(
+    judge: DriftJudge, matches: Matches, item: DesiredObject, names: Sequence[str], verdict: Verdict
+) -> tuple[DesiredObject, list[str]]:
+    """Return an object without the differences that have a verdict, and the fields in which it had such differences."""
+    reduced_names = []
+    for name in names:
+        if name in item.peers and item.kind.relationships[name].cardinality == "many":
+            if peers := judge.find_peers(item, name, verdict):
+                item = _keep_peers(matches, item, name, peers)
+                reduced_names.append(name)
+        elif (name in item.values or name in item.peers) and judge.judge_field(item, name) is verdict:
+            item = item.without(name)
+            reduced_names.append(name)
+    return item, reduced_names
+
+
 def _keep_peers(matches: Matches, item: DesiredObject, name: str, kept: set[PeerPointer]) -> DesiredObject:
     """Return an object whose list neither gains nor loses any of the ``kept`` peers."""
-    if not kept:
-        return item
     peers = [ref for ref in item.peers[name] if matches.get_pointer(ref) not in kept]
     linked = item.node.get_pointers(name) if item.node else ()
     peers += [matches.name_peer(pointer) for pointer in linked if pointer in kept]
-    return note_kept(item.with_field(name, tuple(peers)), name)
+    return item.with_field(name, tuple(peers))
 
 
 class DriftJudge:
@@ -240,10 +257,10 @@ class DriftJudge:
         verdicts = self._judge_peers(item.row, item.node, name, item.peers[name])
         return max(verdicts.values(), default=Verdict.WRITE)
 
-    def find_kept_peers(self, item: DesiredObject, name: str) -> set[PeerPointer]:
-        """Return the peers that a list is not to gain or lose."""
+    def find_peers(self, item: DesiredObject, name: str, verdict: Verdict) -> set[PeerPointer]:
+        """Return the peers that a list would gain or lose with a given verdict."""
         verdicts = self._judge_peers(item.row, item.node, name, item.peers[name])
-        return {peer for peer, verdict in verdicts.items() if verdict is Verdict.KEEP}
+        return {peer for peer in verdicts if verdicts[peer] is verdict}
 
     def find_added_peers(self, item: DesiredObject, name: str) -> frozenset[str]:
         """Return the ids of the peers that a person has linked, and that the write of a field removes."""

@@ -19,10 +19,11 @@ A rejected value stays in the update in these cases:
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
 from ledger.lifecycle.held_changes import HeldChange
+from producers.planner.match.renames import depends_on_doubted_id
 from producers.planner.model import DesiredObject, Matches, PlanningContext
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.writes.diff import list_changed_fields
@@ -51,18 +52,23 @@ def drop_rejected_values(context: PlanningContext, resolution: Resolution) -> Re
     return replace(resolution, written=written, claimed=claimed)
 
 
-def keep_claims_of_kept_edits(context: PlanningContext, resolution: Resolution) -> Resolution:
-    """Let the source go on claiming its earlier value of each field in which a person has kept an edit.
+def keep_claims_of_kept_edits(
+    context: PlanningContext, resolution: Resolution, kept: Iterable[DesiredObject]
+) -> Resolution:
+    """Let the source go on claiming its earlier value where a person has kept an edit, or has yet to be asked.
 
     Claiming a newer value would make it the baseline, although it was never written. Names and lists are claimed as
     under ``on_drift: keep``, because their other parts can still change.
     """
-    claimed: dict[str, DesiredObject] = {}
+    decided: dict[str, set[str]] = defaultdict(set)
     for held in context.ledger.decisions.rejected:
-        item = resolution.written.get(held.target)
-        if item is None or item.node is None:
+        decided[held.target].update(held.kept_fields)
+    claimed: dict[str, DesiredObject] = {}
+    for item in kept:
+        if item.node is None:
             continue
-        for name in item.kept_edits.intersection(held.kept_fields):
+        waits_for_rename = depends_on_doubted_id(resolution.matches, [item.row.ref])
+        for name in item.kept_edits if waits_for_rename else item.kept_edits & decided[item.id]:
             if name not in item.node.many and name not in item.row.ref.identity:
                 so_far = claimed.get(item.id, resolution.claimed[item.id])
                 claimed[item.id] = _keep_claim(context, resolution.matches, so_far, name)

@@ -15,7 +15,7 @@ the site's devices.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Container, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -78,8 +78,13 @@ class Diff:
         return [draft for draft in self.drafts if not problems.is_skipped(draft.record)]
 
 
-def compute_diff(context: PlanningContext, resolution: Resolution, problems: Problems) -> Diff:
-    """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row."""
+def compute_diff(
+    context: PlanningContext, resolution: Resolution, problems: Problems, known_unchanged: Container[DesiredObject] = ()
+) -> Diff:
+    """Sort the desired objects into drafts and unchanged ones, and record a delete for each node without a row.
+
+    ``known_unchanged`` has the objects that an earlier comparison has found equal to their nodes.
+    """
     matches, objects = resolution.matches, resolution.written
     # An id only in ``desired`` is a create, and one only in ``observed`` is a delete. Neither needs its fields.
     desired: _EncodedObjects = {item.id: {} for item in _select_new_objects(context, resolution, problems)}
@@ -87,6 +92,9 @@ def compute_diff(context: PlanningContext, resolution: Resolution, problems: Pro
     unchanged = []
     for item in objects.values():
         if item.node is None:
+            continue
+        if item in known_unchanged:
+            unchanged.append(item)
             continue
         wanted, current = _encode_desired(item, matches), _encode_observed(item, item.node)
         if wanted == current:  # The usual case. Building diffsync models for it would dominate the planning time.
