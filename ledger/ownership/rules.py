@@ -152,11 +152,6 @@ class ObjectOwnership(BaseModel):
         return sorted(source for source, claim in self.claims.items() if not claim.update_only)
 
     @property
-    def was_synced(self) -> bool:
-        """Whether any source has or had a row for the object. Listing it as a peer does not count."""
-        return bool(self.created_by or self.orphan_of) or any(claim.has_row for claim in self.claims.values())
-
-    @property
     def is_empty(self) -> bool:
         """Whether there is nothing to remember about the object."""
         return not (self.claims or self.released or self.created_by or self.orphan_of or self.former_ids)

@@ -118,24 +118,19 @@ def _claim_existing(
 def _find_former_baselines(context: RevertContext, write: DeclaredObject, create_ids: _CreateIds) -> FoundValues | None:
     """Return the baselines from before the run that the revert's writes and claims do not imply, if any."""
     history = context.history
-    before, after, _ = history.get_versions(PeerPointer(write.kind, write.id))
+    before, _, _ = history.get_versions(PeerPointer(write.kind, write.id))
     baseline = before.get_baseline()
-    # A field without a baseline was expected to be empty, unless the run adopted the object.
-    had_row = before.claims.get(history.source, Claim()).has_row or history.source in before.dropped_rows
-    is_adopted = not had_row and after.claims.get(history.source, Claim()).has_row
-    known_fields = baseline.fields if is_adopted else [*write.values, *write.peers]
 
+    # What a person had entered must not become a baseline, or the next sync would overwrite it without a question.
     values = {}
     for name, value in write.values.items():
-        # What a person entered after another source's sync must not become a baseline, or a blank would clear it.
-        is_known = name in known_fields or before.was_synced
-        if is_known and not same_bytes(value, baseline.values.get(name)):
+        if not same_bytes(value, baseline.values.get(name)):
             values[name] = baseline.values.get(name)
 
     links: dict[str, str | None] = {}
     relationships = context.schema.kinds[write.kind].relationships
     for name, peer_ids in write.peers.items():
-        if name not in known_fields or relationships[name].cardinality == "many":
+        if relationships[name].cardinality == "many":
             continue  # The baseline of a list follows the claims, and never adopts an edit.
         if recorded_id := baseline.links.get(name):
             expected_id = history.get_current_id(recorded_id)

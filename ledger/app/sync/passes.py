@@ -10,8 +10,8 @@ takes these steps:
    or closed.
 4. Return to step 1 if a new plan can make more progress, for example by skipping a write that Infrahub refused. Each
    iteration is called a *round*.
-5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, or the person
-   at the terminal keeps the manual edits that it would overwrite, return to step 1.
+5. Request approval of the held plan, unless an earlier pass already did. If the held plan has become stale, or the
+   person at the terminal keeps the manual edits that it would overwrite, return to step 1.
 6. Repair links after a failure. To replace an object, a run first removes the links to the old object. If the run then
    fails, this step restores those links.
 

@@ -5,7 +5,6 @@ source:
   settings: {directory: .}
 destination:
   name: infrahub
-on_drift: hold  # A person decides whether a manual edit stays.
 schema_mapping:
   - name: DcimDevice
     mapping: assets
