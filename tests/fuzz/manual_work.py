@@ -62,12 +62,13 @@ class ManualWork:
         kept = set()
         for entry in self.entered.present:
             node = nodes.get(entry.node_id)
-            if node is None or node.row_id not in rows or entry.field not in node.fields or entry.field == ENDS:
+            if node is None or node.row_id not in rows or entry.field not in node.fields:
                 continue
             wanted = rows[node.row_id].fields[entry.field]
             if entry.field in node.links and entry.value not in node.links[entry.field]:
                 continue
-            if not wanted or (entry.field in LISTS and nodes[entry.value].row_id not in wanted):
+            has_room = entry.field in LISTS and entry.field != ENDS
+            if not wanted or (has_room and nodes[entry.value].row_id not in wanted):
                 kept.add(entry)
         return kept
 

@@ -105,6 +105,12 @@ async def test_port_is_edited_while_the_delete_of_its_cable_waits_and_after_that
     assert result.failures == []
 
 
+@pytest.mark.slow
+async def test_cable_that_was_moved_by_hand_does_not_get_a_third_end(campaign: Campaign) -> None:
+    result = await campaign.run(parse_steps("hand_replug 100 83 31 33; pass east; approve"))
+    assert result.failures == []
+
+
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:
     failure = Failure("a pass completes", "", site=None)
     needed = parse_steps("delete 110 10; pass east")

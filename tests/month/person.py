@@ -164,10 +164,12 @@ class Person:
         self._note("rejects", changes)
         self.rejected_runs.add(run)
         only = [] if whole else [change.target for change in changes]
-        remainder = (await self._api.reject(run, reason="Not this.", only=only, token=self._token)).remainder
+        needs_approver = any(hold.cause == "approval_rule" for hold in changes[0].approval.request.holds)
+        token = self._token if needs_approver else None  # With a token, only an approver could override her.
+        remainder = (await self._api.reject(run, reason="Not this.", only=only, token=token)).remainder
         if whole and remainder is not None:  # A plain rejection leaves doubted renames waiting.
             self.rejected_runs.add(remainder)
-            return (await self._api.reject(remainder, reason="Nor this.", token=self._token)).remainder
+            return (await self._api.reject(remainder, reason="Nor this.", token=token)).remainder
         return remainder
 
     async def _approve(self, source: str, run: str) -> None:
