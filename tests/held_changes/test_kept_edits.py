@@ -20,11 +20,6 @@ __all__ = ["cli", "net"]
 pytestmark = pytest.mark.slow
 
 
-@pytest.fixture(autouse=True)
-def hold_edits(net: Network) -> None:
-    net.config["on_drift"] = "hold"
-
-
 def edit(net: Network, node: str, **fields: Any) -> None:
     net.cli.sandbox.store.update(net.find(node), fields, branch="main")
 

@@ -108,9 +108,8 @@ async def test_entered_value_stays_until_the_source_supplies_one(lab: Lab) -> No
         assert (run.omissions.kept_edits, run.held) == (1, None)
     assert await lab.list_drift() == [("h", "note")]
 
-    run = await lab.sync("netbox", host(note="theirs"))
-    assert (lab.find("h").read("note"), run.omissions.kept_edits) == ("theirs", 0)
-    assert await lab.list_drift() == []
+    run = await lab.plan("netbox", host(note="theirs"))
+    assert [hold.cause for hold in run.holds] == ["manual_edit"]
 
 
 async def test_drift_lists_an_entered_value_only_where_the_entry_of_the_object_maps_it(lab: Lab) -> None:
@@ -138,13 +137,14 @@ async def test_value_that_is_entered_after_the_source_has_cleared_its_own_stays(
     assert await lab.list_drift() == [("h", "mtu"), ("h", "note")]
 
 
-async def test_blank_clears_a_field_that_the_source_has_supplied_whoever_typed_the_value(lab: Lab) -> None:
+async def test_blank_clears_only_the_value_that_the_source_has_supplied_whoever_typed_it(lab: Lab) -> None:
     await lab.sync("netbox", host(note=None, mtu=0))
     lab.edit("h", note="agreed")
     await lab.sync("netbox", host(note="agreed", mtu=0))
     lab.edit("h", mtu=9000)
     await lab.sync("netbox", host(note=None, mtu=None))
-    assert (lab.find("h").read("note"), lab.find("h").read("mtu")) == (None, None)
+    assert lab.find("h").read("note") is None
+    assert lab.find("h").read("mtu") == 9000
 
 
 async def test_blank_after_a_marker_clears_only_the_value_of_the_source(lab: Lab) -> None:
@@ -170,8 +170,8 @@ async def test_later_source_keeps_what_was_entered_in_a_synced_object(lab: Lab, 
     assert (lab.find("h").read("note"), run.omissions.kept_edits) == ("mine", 1)
     assert await lab.list_drift() == [("h", "note")]
 
-    await lab.sync("third", host(note="theirs"))
-    assert lab.find("h").read("note") == "theirs"
+    run = await lab.plan("third", host(note="theirs"))
+    assert [hold.cause for hold in run.holds] == ["manual_edit"]
 
 
 async def test_entered_value_stays_in_place_of_a_default_or_of_mandatory_blank_text(strict_lab: Lab) -> None:
@@ -187,59 +187,59 @@ async def test_entered_value_stays_in_place_of_a_default_or_of_mandatory_blank_t
 
 
 @pytest.mark.parametrize(
-    ("of_file", "of_note", "cleared", "is_held"),
+    ("of_file", "of_note", "cleared"),
     [
-        ("overwrite", None, {"note", "mtu"}, False),
-        (None, "overwrite", {"note"}, False),
-        ("keep", "overwrite", {"note"}, False),
-        ("overwrite", "keep", {"mtu"}, False),
-        ("hold", None, {"note", "mtu"}, True),
-        (None, "hold", {"note"}, True),
+        ("overwrite", None, {"note", "mtu"}),
+        (None, "overwrite", {"note"}),
+        ("keep", "overwrite", {"note"}),
+        ("overwrite", "keep", {"mtu"}),
+        ("overwrite", "hold", {"mtu"}),
     ],
 )
-async def test_explicit_policy_decides_about_an_entered_value(
-    lab: Lab, of_file: str | None, of_note: str | None, cleared: set[str], is_held: bool
+async def test_only_overwrite_clears_an_entered_value(
+    lab: Lab, of_file: str | None, of_note: str | None, cleared: set[str]
 ) -> None:
     await lab.sync("netbox", host(note=None, mtu=None))
     lab.edit("h", note="mine", mtu=9000)
     settings = {"note": {"on_drift": of_note}} if of_note else {}
     run = await lab.plan("netbox", host(note=None, mtu=None), settings=settings, **on_drift(of_file))
 
-    (update,) = operations(run.held or run)
+    (update,) = operations(run)
     assert update.payload == {"name": "h", **dict.fromkeys(cleared)}
-    holds = [hold.cause for hold in (run.held or run).manifest.holds or ()]
-    assert holds == (["manual_edit"] if is_held else [])
+    assert not run.holds
 
 
-@pytest.mark.parametrize(("policy", "holds"), [("overwrite", []), ("hold", ["manual_edit"])])
-async def test_explicit_policy_applies_beside_a_source_without_one(lab: Lab, policy: str, holds: list[str]) -> None:
-    await lab.sync("netbox", host(note=None))
-    await lab.sync("strict", host(note=None), **on_drift(policy))
+@pytest.mark.parametrize(("policy", "cleared"), [(None, []), ("overwrite", [{"name": "h", "note": None}])])
+async def test_strict_mirror_needs_overwrite_in_every_source_that_maps_the_field(
+    lab: Lab, policy: str | None, cleared: list[dict[str, Any]]
+) -> None:
+    await lab.sync("netbox", host(note=None), **on_drift(policy))
+    await lab.sync("strict", host(note=None), **on_drift("overwrite"))
     lab.edit("h", note="mine")
-    assert is_settled(await lab.plan("netbox", host(note=None)))
 
-    run = await lab.plan("strict", host(note=None), **on_drift(policy))
-    assert [update.payload for update in operations(run)] == [{"name": "h", "note": None}]
-    assert [hold.cause for hold in run.holds] == holds
+    run = await lab.plan("strict", host(note=None), **on_drift("overwrite"))
+    assert [update.payload for update in operations(run)] == cleared
+    assert run.held_part is None
 
 
-async def test_blank_removes_links_that_a_person_has_added(lab: Lab) -> None:
+async def test_blank_keeps_links_that_a_person_has_added(lab: Lab) -> None:
     inventory = host(note=None, place=None, tags=[]) | {"Campus": {"ams": {}}, "Tag": {"red": {}}}
     await lab.sync("netbox", inventory)
     lab.edit("h", note="mine", place=lab.find("ams").id, tags=[lab.find("red").id])
     await lab.sync("netbox", inventory)
-    assert (lab.get_peers("h", "place"), lab.get_peers("h", "tags")) == (set(), set())
+    assert lab.get_peers("h", "place") == {"ams"}
+    assert lab.get_peers("h", "tags") == {"red"}
     assert lab.find("h").read("note") == "mine"
 
 
 # Adoption
 
 
-async def test_object_that_was_only_listed_as_a_peer_loses_its_values_when_it_is_adopted(lab: Lab) -> None:
+async def test_object_that_was_only_listed_as_a_peer_keeps_its_values_when_it_is_adopted(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", note="mine")
     await lab.sync("facilities", {"Campus": {"ams": {"hosts": ["h"]}}})
     await lab.sync("netbox", host(note=None))
-    assert lab.find("h").read("note") is None
+    assert lab.find("h").read("note") == "mine"
 
 
 @pytest.mark.parametrize("policy", [None, *POLICIES])
@@ -250,11 +250,10 @@ async def test_what_an_adopted_object_had_is_an_edit_where_the_source_has_nothin
     run = await lab.plan("netbox", inventory, **on_drift(policy))
 
     (update,) = operations(run.held or run)
-    erased = set() if policy == "keep" else {"note", "community", "place", "tags"}
+    erased = {"note", "community", "place", "tags"} if policy == "overwrite" else set()
     assert update.field_values.keys() == {"name", "mtu", *erased}
-    holds = [hold.cause for hold in (run.held or run).manifest.holds or ()]
-    assert holds == (["manual_edit"] if policy == "hold" else [])
-    if policy == "keep":
+    assert run.held_part is None
+    if policy != "overwrite":
         await lab.sync("netbox", inventory, **on_drift(policy))
         assert (lab.find("h").values["note"], lab.get_peers("h", "place")) == ("mine", {"ams"})
 

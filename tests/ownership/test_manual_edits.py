@@ -89,7 +89,7 @@ async def test_adopting_an_object_finds_no_edits(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", note="old", tags=[lab.pipeline.add("LabTag", name="blue")])
     run = await lab.sync("a", hosts(note="a", tags=["red"]), **HOLD)
     assert get_line(run, "h").undone_edits == []
-    assert lab.get_peers("h", "tags") == {"red"}
+    assert lab.get_peers("h", "tags") == {"red", "blue"}
 
 
 @pytest.mark.slow
@@ -131,7 +131,7 @@ async def test_rename_by_hand_is_kept_and_children_follow(lab: Lab) -> None:
 async def test_object_deleted_by_hand_waits_together_with_its_old_claim(lab: Lab) -> None:
     await lab.sync("a", hosts(), **KEEP)
     lab.pipeline.sandbox.store.delete(lab.find("h").id, branch=lab.pipeline.branch)
-    assert get_line(await lab.plan("a", hosts()), "h").undone_edits == ["the deletion"]
+    assert get_line(await lab.plan("a", hosts(), **OVERWRITE), "h").undone_edits == ["the deletion"]
     run = await lab.plan("a", hosts(), **KEEP)
     assert (list_holds(run), run.held) == (["manual_edit"], None)
 

@@ -309,6 +309,28 @@ async def test_row_links_to_a_component_in_the_second_pass(lab: DocumentLab) -> 
 
 
 @pytest.mark.slow
+async def test_copied_component_is_no_manual_edit_unlike_one_that_is_added_later(lab: DocumentLab) -> None:
+    pipeline = lab.pipeline
+    fans = entry(
+        "LabFan", "fans", ["host", "name"], mapped("name"), mapped("note"), mapped("host", reference="LabHost")
+    )
+    rows: dict[str, list[dict[str, Any]]] = {"hosts": [{"name": "h", "template": "t"}], "fans": []}
+    first = await pipeline.plan(rows, [HOSTS, fans])
+    await lab.apply(first)
+
+    async def plan_with_fan(name: str) -> Plan:
+        pipeline.add("LabFan", name=name, note="ok before", host=lab.find("h").id)
+        rows["fans"].append({"name": name, "note": "ok", "host": "h"})
+        ownership, fingerprints = await pipeline.read_ownership(), first.manifest.source_fingerprints
+        return await pipeline.plan(rows, [HOSTS, fans], ownership=ownership, fingerprints=fingerprints)
+
+    of_copy = await plan_with_fan("copied")
+    assert of_copy.held_part is None
+    await lab.apply(of_copy)
+    assert [hold.cause for hold in (await plan_with_fan("added")).holds] == ["manual_edit"]
+
+
+@pytest.mark.slow
 def test_sync_makes_the_second_pass(lab: DocumentLab, cli_database: Path) -> None:
     pipeline = lab.pipeline
     cli = CommandLine(pipeline.folder, pipeline.sandbox, pipeline.branch, cli_database)
