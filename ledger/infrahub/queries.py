@@ -65,6 +65,12 @@ def build_id_count_query(kind: str) -> str:
     return f"query Existing($ids: [ID!]!) {{ {kind}(ids: $ids) {{ count }} }}"
 
 
+def build_sources_query(kind: str, attributes: Iterable[str]) -> str:
+    """Return the query for the ``source`` of some attributes of the objects whose ids are in ``$ids``."""
+    selections = " ".join(f"{name} {{ source {{ id }} }}" for name in attributes)
+    return f"query Sources($ids: [ID!]!) {{ {kind}(ids: $ids) {{ edges {{ node {{ id {selections} }} }} }} }}"
+
+
 def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str]) -> str:
     """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on.
 
@@ -120,6 +126,15 @@ def parse_count(data: Mapping[str, Any], kind: str) -> int:
 def parse_objects(data: Mapping[str, Any], kind: str, fields: FieldSelection) -> list[ObservedObject]:
     """Return the objects of a page."""
     return [_parse_object(edge, kind, fields) for edge in get_edges(data[kind])]
+
+
+def parse_sources(data: Mapping[str, Any], kind: str, attributes: Sequence[str]) -> dict[str, set[str]]:
+    """Return the ids of the sources of each object's attributes, by node id."""
+    sources = {}
+    for edge in get_edges(data[kind]):
+        node = edge["node"]
+        sources[get_id(node)] = {get_id(node[name]["source"]) for name in attributes if node[name]["source"]}
+    return sources
 
 
 def parse_times(page: Mapping[str, Any]) -> list[str]:

@@ -286,6 +286,16 @@ class InfrahubReader:
         """Return the authors of manual edits. An author that cannot be read is omitted without an error."""
         return await fetch_authors(self._gateway, await self.schema(), edits)
 
+    async def read_sources(self, kind: str, node_ids: Sequence[str], attributes: Sequence[str]) -> dict[str, set[str]]:
+        """Return by node id the ids of the nodes that Infrahub names as the ``source`` of some attributes."""
+        _require_fields(await self._require_kind(kind), FieldSelection(attributes))
+        query = queries.build_sources_query(kind, attributes)
+        sources = {}
+        for batch in iter_batches(node_ids, READ_BATCH_SIZE):
+            async with self._gateway.fetch(query, {"ids": batch}, f"the {kind} objects") as data:
+                sources |= queries.parse_sources(data, kind, attributes)
+        return sources
+
     async def _fetch_newest(self, kind: str, limit: int) -> NewestObjects | None:
         try:
             async with self._gateway.fetch(queries.build_changes_query(kind, limit), {}, f"the {kind} objects") as data:
