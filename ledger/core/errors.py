@@ -73,12 +73,14 @@ class ApplyLedgerError(Exception):
         remedy: What a front end should offer.
         findings: The problems behind this error. By default, that is the error itself.
         field: The field of an object that the error is about, if it is about one.
+        page_advice: What the dashboard shows instead of a ``next_action`` that needs the command line or the API.
     """
 
     code: ClassVar[str] = "ApplyLedgerError"
     exit_code: ClassVar[ExitCode] = ExitCode.ERROR
     remedy: Remedy = Remedy.RETRY
     field: str = ""
+    page_advice: str = ""
 
     def __init_subclass__(cls) -> None:
         cls.code = cls.__name__
@@ -96,6 +98,11 @@ class ApplyLedgerError(Exception):
     def about(self, field: str) -> Self:
         """Set the field that the error is about, and return the error."""
         self.field = field
+        return self
+
+    def with_page_advice(self, advice: str) -> Self:
+        """Set the advice for a user of the dashboard, and return the error."""
+        self.page_advice = advice
         return self
 
     def __str__(self) -> str:

@@ -68,7 +68,7 @@ class DeletesNotAllowedError(PlanArtifactError):
     def for_run(cls, run_id: str, count: int) -> DeletesNotAllowedError:
         """Return the error for a run that deletes ``count`` objects."""
         return cls(
-            f"The plan deletes {format_count(count, 'object')}, which needs --allow-deletes.",
+            f"The plan deletes {format_count(count, 'object')}, but its submitter has not allowed deletes.",
             checked=f"the deletes of run {run_id}",
             expected="allow_deletes in the policy",
             found=f"{count:,} to delete without it",

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, Literal, get_args
+from typing import Any, Literal, NamedTuple, get_args
 
 from pydantic import BaseModel, Field
 from pydantic.json_schema import SkipJsonSchema
@@ -90,6 +90,27 @@ class GroupHeading:
     counts: dict[Category, dict[str, int]]
 
 
+@dataclass(frozen=True, slots=True)
+class Fate:
+    """What has become of a change of a rejected request. ``run_id`` is the later run that has the change, if any.
+
+    Attributes:
+        name: ``waiting``, ``accepted`` and ``applied`` describe the rest of the request. A change is ``left_out`` if it
+            is neither rejected nor in any request, for example after the rejection was lifted.
+    """
+
+    name: Literal["rejected", "deleted", "asked_again", "waiting", "accepted", "applied", "left_out"]
+    run_id: str | None = None
+
+
+class SelectedName(NamedTuple):
+    """A selected change or group, with the value by which a form selects it."""
+
+    value: str
+    is_group: bool
+    name: str
+
+
 class ObjectChange(BaseModel):
     """What a plan does to one object."""
 
@@ -133,6 +154,8 @@ class ObjectChange(BaseModel):
     cascade_fields: SkipJsonSchema[list[list[FieldDiff]]] = Field(default_factory=list, exclude=True)
     # For the dashboard: the group in which this row of a request is shown.
     parent: SkipJsonSchema[GroupHeading | None] = Field(default=None, exclude=True)
+    # For the dashboard: what has become of the change, if its request was rejected.
+    fate: SkipJsonSchema[Fate | None] = Field(default=None, exclude=True)
     provider: str | None = Field(default=None, description="The type of the source, such as `netbox`.")
     cascade_edits: list[list[SourceEdit]] = Field(
         default_factory=list,
@@ -241,6 +264,16 @@ class ChangeList:
             targets += targets_by_key[key]
         return targets
 
+    def name_selection(self, targets: Collection[str], group_keys: Collection[str]) -> list[SelectedName]:
+        """Return the names of the selected groups and changes, in review order. Unknown values are left out."""
+        names = []
+        for group, resource in self._rows:
+            if group is not None and group.key is not None and group.key in group_keys:
+                names.append(SelectedName(group.key, True, format_object(group.kind, group.identity)))
+            if resource.target is not None and resource.target in targets:
+                names.append(SelectedName(resource.target, False, format_object(resource.kind, resource.identity)))
+        return list(dict.fromkeys(names))
+
     def build_grouped_changes(self, rows: Sequence[Row]) -> list[ObjectChange]:
         """Return rows in the form in which they are displayed, each with the heading of its group."""
         groups = {row.group for row in rows if row.group}
@@ -286,6 +319,11 @@ class ChangeList:
             source_edits=edited_line.source_edits if edited_line else [],
             cascade_edits=[cascade_edits.get(item.id, []) for item in resource.cascade[1:]],
         )
+
+
+def omit_left_alone(resources: Iterable[Resource]) -> list[Resource]:
+    """Return the resources without the objects that a plan merely skips or leaves in Infrahub."""
+    return [resource for resource in resources if not _get_categories(resource) <= {"skip", "kept"}]
 
 
 def _count_by_kind(resources: Iterable[Resource]) -> dict[str, Counter[Category]]:

@@ -215,7 +215,7 @@ async def _render_error(request: Request, exception: Exception) -> Response:
             frames = "".join(traceback.format_tb(exception.__traceback__))  # The exception's text may be secret (G12).
             _log.error("unexpected error", path=path, error=type(exception).__name__, traceback=frames)
 
-    response = render_problem(problem) if path.startswith("/api/") else render_error_page(request, problem)
+    response = render_problem(problem) if path.startswith("/api/") else render_error_page(request, exception)
     if isinstance(exception, HTTPException):
         response.headers.update(exception.headers or {})
     return response

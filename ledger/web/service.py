@@ -74,7 +74,7 @@ class WebService:
             raise NotFoundError(
                 f"Destination {binding_id} does not exist.",
                 next_action="list the destinations with GET /api/v1/bindings",
-            )
+            ).with_page_advice("choose a destination on the page “System”")
         return row
 
     async def check_drift(self, row: BindingRow, kind: str | None) -> list[DriftView]:
@@ -115,7 +115,7 @@ class WebService:
             raise NotFoundError(
                 f"Run '{run_id}' on destination {binding_id} does not exist.",
                 next_action="list the runs with GET /api/v1/runs",
-            )
+            ).with_page_advice("choose a run on the page “Runs”")
         return run if messages else run.redact()
 
     async def get_operation(self, run: Run, ordinal: int) -> Operation:
@@ -151,7 +151,7 @@ class WebService:
             raise ForbiddenError(
                 "This server is read-only and does not accept commands.",
                 next_action="connect directly to the database, or use a server that was started without --read-only",
-            )
+            ).with_page_advice("ask the ledger's administrator for a server that accepts commands")
         return self.commands
 
     def read_as(self, caller: Caller) -> Context:

@@ -61,13 +61,26 @@ def test_title_counts_the_renames_that_it_does_not_name(names: list[str], title:
     [
         ({"Device": 17}, "Delete 17 objects"),
         ({"Device": 1}, "Delete 1 Device and 16 dependent objects"),
-        ({"Device": 1, "Cable": 2}, "Delete 2 Cable, 1 Device and 14 dependent objects"),
-        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "Delete 5 objects and 12 dependent objects"),
+        ({"Device": 1, "Cable": 2}, "Delete 1 Device, 2 Cable and 14 dependent objects"),
+        ({"Device": 1, "Cable": 2, "Rack": 1, "Site": 1}, "Delete 1 Device, 12 dependent objects and 4 other objects"),
+        ({"Tag": 1, "Cable": 2, "Rack": 1, "Site": 1}, "Delete 5 objects and 12 dependent objects"),
     ],
 )
 def test_title_without_names_tells_objects_from_their_components(direct_deletes: dict[str, int], title: str) -> None:
     labels = label_request(PlannedChanges(delete=17, direct_deletes=direct_deletes), [])
     assert (labels.title, labels.approve) == (title, "delete 17 objects")
+
+
+def test_title_does_not_claim_to_override_a_whole_rejection() -> None:
+    hold = Hold(cause="approval_rule", reason="it deletes a cable that grace chose to keep", kept_by="grace")
+    labels = label_request(PlannedChanges(delete=2), [hold])
+    assert labels.title == "Delete 2 objects (includes objects that grace kept)"
+    assert labels.approve == "delete 2 objects, including those that grace kept"
+
+
+def test_delete_that_a_manual_edit_holds_is_rejected_by_keeping_the_object() -> None:
+    hold = Hold(cause="manual_edit", reason="a person has entered a value")
+    assert label_request(PlannedChanges(delete=1), [hold]).reject == "keep the object"
 
 
 def delete(kind: str, name: str, *, ports: int = 0, key: str = "name") -> PlannedOperation:
@@ -80,6 +93,8 @@ def delete(kind: str, name: str, *, ports: int = 0, key: str = "name") -> Planne
 
 
 SWITCH = delete("Device", "sw1", ports=16)
+SWITCHES = [delete("Device", f"sw{number}", ports=2) for number in range(1, 5)]
+SITE = delete("Site", "Bergen", ports=20)  # It outweighs its switches.
 CABLES = [delete("Cable", f"c{number}") for number in range(101)]
 TAGS = [create("Tag", {"name": name}, {"name": name}) for name in "abcd"]
 
@@ -93,9 +108,11 @@ TAGS = [create("Tag", {"name": name}, {"name": name}) for name in "abcd"]
             [*CABLES[:48], delete("Address", "10.0.0.1/24"), SWITCH],
             "Delete sw1, 10.0.0.1/24, 16 dependent objects and 48 other objects",
         ),
+        ([SITE, *SWITCHES[:3]], "Delete sw1, sw2, sw3, Bergen and 26 dependent objects"),
+        ([SITE, *SWITCHES, *CABLES[:2]], "Delete 4 Device, Bergen, 28 dependent objects and 2 other objects"),
         ([delete("Cable", "a <-> b")], "Delete 'a <-> b'"),
         (CABLES[:4], "Delete 4 objects"),
-        ([*CABLES, SWITCH], "Delete 101 Cable, 1 Device and 16 dependent objects"),
+        ([*CABLES, SWITCH], "Delete 1 Device, 101 Cable and 16 dependent objects"),
         ([SWITCH, TAGS[0]], "Delete sw1 and 16 dependent objects; create a"),
         ([SWITCH, *TAGS], "Delete sw1 and 16 dependent objects; create 4 objects"),
         ([delete("Device", "a\x1b[2J\u202e\n")], r"Delete a\u001b[2J\u202e\u000a"),

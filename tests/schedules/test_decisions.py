@@ -128,6 +128,16 @@ async def test_approver_triggers_a_pass_only_by_deciding(
         assert await run_due_pass(site) is not None
 
 
+async def test_request_of_a_paused_sync_may_be_out_of_date(
+    site: Installation, waiting: Request, private_dsns: dict[str, str]
+) -> None:
+    path = f"/bindings/1/runs/{waiting.run_id}/review"
+    async with served(private_dsns) as server, visitor(server, Role.APPROVER) as user:
+        assert "may be out of date" not in (await user.get(path)).text
+        await pause_sync(site.context, NAME)
+        assert f"may be out of date. The sync {NAME} is paused" in (await user.get(path)).text
+
+
 async def test_decision_bypasses_neither_a_pause_nor_a_freeze(site: Installation, waiting: Request) -> None:
     await pause_sync(site.context, NAME)
     remainder = await waiting.reject("g")

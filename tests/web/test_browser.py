@@ -136,6 +136,40 @@ async def test_buttons_stay_within_reach_in_a_long_list_but_follow_it_on_a_phone
         await expect(button).not_to_be_in_viewport()
 
 
+async def test_ticks_survive_every_way_of_changing_the_list(window: MonitoredPage, writable: WritableSite) -> None:
+    plan = make_covered_plan("run-ticked", "run-ticked", [tag(f"tag-{number}") for number in range(60)])
+    await commit(writable.recording, plan, actor="ada", reason="")
+    await writable.recording.requested(plan)
+    browser = window.page.context.browser
+    assert browser is not None
+    async with open_window(browser, window.origin) as approver:
+        page = approver.page
+        ticks, position = page.locator("main input:checked"), page.locator(".filters .hint")
+        await approver.log_in(writable.server.tokens[Role.APPROVER], "/bindings/1/runs/run-ticked/review")
+        await page.get_by_role("checkbox", name=re.compile("tag-3$")).check()
+        await page.get_by_role("button", name="Next").click()  # The reason is still empty.
+        await expect(position).to_have_text("51 to 60 of 60")
+        await page.get_by_role("checkbox", name=re.compile("tag-55$")).check()
+        await page.get_by_label("Reason").fill("still in use")
+
+        await page.get_by_label("Text").fill("tag-4")
+        await page.keyboard.press("Enter")
+        await expect(position).to_have_text("1 to 11 of 11")
+        await expect(ticks).to_have_count(2)
+        await approver.require_accessible()
+
+        await page.get_by_role("button", name="Create 60 objects").click()
+        await expect(page.get_by_role("alert")).to_contain_text("Some changes are selected for rejection")
+        await page.get_by_role("button", name="60", exact=True).click()  # The count by kind.
+        await expect(position).to_have_text("1 to 50 of 60")
+        await expect(ticks).to_have_count(2)
+        await expect(page.get_by_label("Reason")).to_have_value("still in use")
+
+        await page.get_by_role("button", name="Reject selected").click()
+        await expect(page.get_by_role("button", name="Create 58 objects")).to_be_visible()
+        await approver.require_clean()
+
+
 @pytest.mark.rules("G5")
 async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, writable: WritableSite) -> None:
     page, recording, plan = window.page, writable.recording, make_small_plan("run-watched")

@@ -20,7 +20,7 @@ from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import Served, listening, served
 from tests.support.web.visitors import visitor
 from tests.web.browser import NARROW, WIDE, chromium, open_window
-from tests.web.conftest import SHARED_LOOP
+from tests.web.conftest import SHARED_LOOP, WritableSite
 from tests.web.scenario import PICTURE, SCRIPT
 
 pytestmark = SHARED_LOOP
@@ -86,6 +86,14 @@ async def test_conflicts_are_listed_without_a_count_of_all_values(shared: Served
     assert 'To prefer sheet fields."BuiltinTag.color" = ["sheet"]' in _strip(page)
     assert "owned" not in _strip(page)
     assert "1 to 2 of 2" in _strip(await _get(shared, _find_link(page, "2 conflicts")))
+
+
+async def test_empty_selection_leads_back_to_the_conflicts(writable: WritableSite) -> None:
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        response = await user.get("/bindings/1/resolve")
+    assert response.status_code == 422
+    assert "No value is selected" in response.text
+    assert "<h1>Conflicts</h1>" in response.text
 
 
 async def test_what_sources_share_comes_first_and_the_rest_is_folded(shared: Served) -> None:

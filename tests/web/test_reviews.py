@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import html
+import re
 import threading
 from dataclasses import replace
 
@@ -126,6 +127,84 @@ async def test_approval_from_an_outdated_page_does_not_lift_a_rejection(writable
         response = await user.send(path, form | {"decision": "approve", "reason": "CHG-1"})
         assert (response.status_code, "still in service" in response.text) == (409, True)
         assert (await user.get(BASE + path)).json()["run"]["approval"]["state"] == "rejected"
+
+
+async def test_approval_from_an_outdated_page_is_refused_once_in_the_words_of_the_page(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-stale-page")
+    async with visitor(writable.server, Role.APPROVER) as user:
+        form = await user.form(path) | {"reason": "no"}
+        await user.send(path, form | {"decision": "reject"})
+        page = (await user.send(path, form | {"decision": "approve"})).text
+    assert page.count("is already rejected") == 1
+    assert "--yes" not in page
+    assert "confirm_lift" not in page
+
+
+async def test_errors_on_pages_advise_neither_options_nor_the_api(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-advice")
+    commands = writable.server.service.commands
+    async with served(writable.dsns, commands=commands, tokens={}, local=True) as local, visitor(local, None) as user:
+        form = await user.form(path) | {"decision": "approve", "reason": "yes"}
+        responses = [
+            await user.send(path, form),  # It needs a token.
+            await user.send(path, form | {"reason": " "}),
+            await user.send(path, form | {"expected_checksum": " "}),
+            await user.get("/bindings/1/runs/missing"),
+            await user.get("/bindings/99/fields"),
+            await user.get("/missing"),
+        ]
+    for response in responses:
+        [advice] = re.findall(r'<dd class="next">(.*?)</dd>', response.text, re.DOTALL)
+        assert not re.search("--|/api/|APPLY_LEDGER", advice), advice
+
+
+async def test_selection_and_reason_survive_paging_and_filtering(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-paged", changes=60)
+    target = tag("tag-0").target
+    async with visitor(writable.server, Role.APPROVER) as user:
+        form = await user.form(path) | {"reason": "still in use", "selected": target}
+        second_page = await user.send(f"{path}?start=50", form)
+        filtered = await user.send(path, form | {"filter": "yes", "text": '"tag-7"'})
+        state = (await user.get(BASE + path)).json()["run"]["state"]
+    assert "51 to 60 of 60" in second_page.text
+    assert "1 to 1 of 1" in filtered.text
+    for page in (second_page.text, filtered.text):
+        assert page.count(f'name="selected" value="{target}" checked') == 1
+        assert "still in use</textarea>" in page
+    assert state == "waiting"
+
+
+async def test_no_link_changes_the_list_while_ticks_could_be_lost(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-links", changes=120)
+    url = f"{path}?text=tag&start=50"
+    async with visitor(writable.server, Role.APPROVER) as approver, visitor(writable.server, Role.READER) as reader:
+        assert f'href="{path}' not in (await approver.get(url)).text
+        assert f'href="{path}?start=100&amp;text=tag#list"' in (await reader.get(url)).text
+
+
+async def test_filter_without_a_selection_leads_to_an_address_that_can_be_shared(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-shared", changes=12)
+    async with visitor(writable.server, Role.APPROVER) as user:
+        response = await user.send(f"{path}?start=5", await user.form(path) | {"filter": "yes", "text": "tag-1"})
+    assert response.headers["location"] == f"{path}?text=tag-1#list"
+
+
+async def test_invalid_filter_keeps_the_selection(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-bad-filter", changes=12)
+    async with visitor(writable.server, Role.APPROVER) as user:
+        fields = {"filter": "yes", "category": "unknown", "selected": tag("tag-0").target}
+        response = await user.send(path, await user.form(path) | fields)
+    assert response.status_code == 422
+    assert response.text.count(" checked>") == 1
+
+
+async def test_selection_is_reported_as_unused_if_another_person_has_decided(writable: WritableSite) -> None:
+    path = await _request_approval(writable, "run-overtaken", changes=12)
+    async with visitor(writable.server, Role.APPROVER) as user:
+        form = await user.form(path) | {"reason": "fine"}
+        await user.send(path, form | {"decision": "approve"})
+        page = (await user.send(path, form | {"selected": tag("tag-0").target})).text
+    assert "Your ticks have had no effect" in page
 
 
 async def test_selection_must_fit_the_decision(writable: WritableSite) -> None:

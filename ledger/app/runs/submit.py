@@ -252,7 +252,7 @@ async def refuse_if_superseded(runs: RunQueries, binding_id: int, run_id: str) -
             expected="a run that can still start",
             found="superseded",
             next_action=f"review the newer run with `apply-ledger show {run.successor}`",
-        )
+        ).with_page_advice("review the newer run")
 
 
 def validate_reason(context: Context, reason: str) -> None:
@@ -265,7 +265,7 @@ def validate_reason(context: Context, reason: str) -> None:
         raise UsageError(
             "A reason is required, because require_reason is set.",
             next_action="give one with --reason, or in the reason field",
-        )
+        ).with_page_advice("enter one in the field “Reason”")
     for name, text in (("reason", reason), ("actor", context.principal.name)):
         if _UNSTORABLE.search(text):
             raise UsageError(f"The {name} is not valid UTF-8 text.", next_action="check the locale of this terminal")
@@ -292,7 +292,7 @@ def parse_checksum(text: str) -> str:
         raise UsageError(
             "The checksum of the reviewed plan is missing.",
             next_action="pass --expected-checksum with the value from `apply-ledger show RUN`",
-        )
+        ).with_page_advice("load the review again")
     return "".join(text.split()).lower()
 
 
@@ -398,7 +398,7 @@ def _select_other_binding(
             expected=str(other),
             found=str(original),
             next_action="check --url, --branch and INFRAHUB_ADDRESS, or add --allow-destination-change",
-        )
+        ).with_page_advice("empty the fields “URL” and “Branch”, or allow another server under “Advanced options”")
     try:
         settings.get_destination(other)  # Raises if it is not declared.
     except ConfigurationError as error:  # The caller chose this destination, so the installation is not at fault.
@@ -414,7 +414,7 @@ def _check_branch_variable(context: Context, planned: DestinationBinding, policy
         return
     conflict = f"The plan is for branch {planned.branch!r}, but {BRANCH_VARIABLE} is {default!r}."
     if policy.allow_destination_change:
-        raise UsageError(conflict, next_action="choose one with --branch")
+        raise UsageError(conflict, next_action="choose one with --branch").with_page_advice("enter the branch")
     context.reporter.warning(f"{conflict} The plan's branch takes precedence.")
 
 

@@ -20,9 +20,10 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.events.commit import Policy
 from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
+from ledger.web.dashboard.errors import build_page_problem
 from ledger.web.dashboard.rendering import build_run_url, href, render
 from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest
-from ledger.web.problems import build_problem, build_validation_error, get_http_status
+from ledger.web.problems import build_validation_error, get_http_status
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_OPERATE], route_class=PageRoute)
@@ -196,7 +197,7 @@ def render_form(
         title=title,
         current=current,
         status=200 if error is None else get_http_status(error),
-        problem=None if error is None else build_problem(error),
+        problem=None if error is None else build_page_problem(error),
         error_title=None if error is None else _get_error_title(error),
         entered=entered,
         **values,

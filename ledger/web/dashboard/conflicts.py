@@ -14,7 +14,7 @@ from starlette.responses import Response
 
 from ledger.app.ownership.resolve import SelectedValue, preview_choices, resolve_conflicts
 from ledger.app.reports.supply import ValueStatus, count_conflicts, list_values, read_supply
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.text import format_count
 from ledger.web.auth import CAN_DECIDE, CAN_READ, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.commands import render_form
@@ -80,13 +80,25 @@ class ResolveForm(BaseModel):
 @router.get("/conflicts")
 async def show_conflicts(request: Request, service: Service) -> Response:
     """Show the first open and resolved conflicts of each destination."""
+    return await _render_conflicts(request, service)
+
+
+async def _render_conflicts(request: Request, service: WebService, error: ApplyLedgerError | None = None) -> Response:
     ledger = service.ledger
     destinations = []
     for supply in await count_conflicts(ledger):
         open_page = await list_values(ledger, supply, supply.select("open"), limit=FIRST_CONFLICTS)
         resolved_page = await list_values(ledger, supply, supply.select("resolved"), limit=FIRST_CONFLICTS)
         destinations.append((supply, open_page, resolved_page))
-    return render(request, "conflicts.html", title="Conflicts", current="/conflicts", destinations=destinations)
+    return render_form(
+        request,
+        "conflicts.html",
+        title="Conflicts",
+        current="/conflicts",
+        error=error,
+        entered={},
+        destinations=destinations,
+    )
 
 
 @router.get("/bindings/{binding_id}/fields")
@@ -151,7 +163,10 @@ async def _render_resolve_form(
     request: Request, service: WebService, binding_id: int, form: ResolveForm, error: ApplyLedgerError | None = None
 ) -> Response:
     row = await service.get_binding_row(binding_id)
-    ownership, previews = await preview_choices(service.ledger, row, form.parse_selection())
+    try:
+        ownership, previews = await preview_choices(service.ledger, row, form.parse_selection())
+    except (UsageError, ConflictError) as mistake:  # Only the list of conflicts lets the user select again.
+        return await _render_conflicts(request, service, mistake)
     return render_form(
         request,
         "resolve.html",

@@ -39,7 +39,7 @@ from ledger.plan.model import get_node_id
 from ledger.review.changes import format_diff
 from ledger.review.holds import group_by_cause
 from ledger.store.ledger import Ledger
-from ledger.web.problems import ProblemDetails
+from ledger.web.dashboard.errors import build_page_problem, get_page_advice
 from ledger.web.service import get_service
 
 MAX_URL_LENGTH = 2048
@@ -47,16 +47,6 @@ MAX_URL_LENGTH = 2048
 
 _SOURCE_COLOURS = 6
 """The number of ``series-*`` classes in the style sheet."""
-
-_ERROR_TITLES = {
-    403: "Permission denied",
-    404: "Not found",
-    409: "Refused",
-    422: "Invalid request",
-    429: "Too many requests",
-    500: "Server error",
-    503: "The ledger cannot be reached",
-}
 
 SearchText = Annotated[str, Field(max_length=200, pattern=r"^[^\x00]*$")]
 
@@ -162,15 +152,16 @@ def render(
     return HTMLResponse(redact_tokens(html), status_code=status)
 
 
-def render_error_page(request: Request, problem: ProblemDetails) -> Response:
+def render_error_page(request: Request, exception: Exception) -> Response:
     """Return an error page, or a redirect to the login page if the user has no session."""
+    problem = build_page_problem(exception)
     if problem.status == 401:
         return _redirect_to_login(request)
     return render(
         request,
         "error.html",
         fragment="_error.html",
-        title=_ERROR_TITLES.get(problem.status, problem.title),
+        title=problem.title,
         status=problem.status,
         problem=problem,
         sent=request.method == "POST",
@@ -270,6 +261,12 @@ STATES: Mapping[str, State] = {
     "held": State("warn", "waiting", "The change is waiting for a person's decision, or for another change"),
     "left_alone": State("quiet", "left alone", "Left unchanged because of a setting, a rule or a person's decision"),
     "kept": State("quiet", "not in the source", "Not in the source. The object stays in Infrahub."),
+    # The changes of a rejected request
+    "object_kept": State("good", "kept", "The object stays in Infrahub, because a person rejected its delete"),
+    "deleted": State("bad", "deleted", "A later run has deleted the object"),
+    "asked_again": State("warn", "asked about again", "The rejection did not decide about this change"),
+    "accepted": State("busy", "accepted", "A person accepted the change, but its run has not finished"),
+    "left_out": State("quiet", "left out", "The change is neither rejected nor waiting"),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. The object stays in Infrahub."),
     "unknown": State("warn", "in doubt", "It is not known whether Infrahub applied the change"),
@@ -325,6 +322,7 @@ def _create_environment() -> Environment:
         "shorten": shorten_text,
         "object_name": format_name,
         "sentence": format_sentence,
+        "advice": get_page_advice,
         "without_next_action": strip_next_action,
         "without_doubt": strip_doubt,
         "value": format_value,

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import partial
 from typing import Annotated, Literal
 
 from fastapi import APIRouter, Form, Query, Request
-from pydantic import BaseModel, SecretStr
+from pydantic import BaseModel, SecretStr, ValidationError
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.destinations import Target
@@ -21,10 +21,12 @@ from ledger.app.tokens import Caller, Permission, Role
 from ledger.core.errors import ApplyLedgerError, NotFoundError, UsageError
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.run import Run
+from ledger.review.listing import ObjectChange, SelectedName
 from ledger.web.auth import CAN_DECIDE, CAN_OPERATE, CAN_READ, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.commands import CommitForm, render_form
-from ledger.web.dashboard.rendering import PageQuery, build_run_url, render
+from ledger.web.dashboard.rendering import PageQuery, build_run_url, href, render
 from ledger.web.parameters import RUN_PATH, BindingId, RunId, SyncName
+from ledger.web.problems import build_validation_error
 from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ], route_class=PageRoute)
@@ -40,16 +42,35 @@ Filters = Annotated[ReviewQuery, Query()]
 class DecisionForm(BaseModel):
     """The fields of the decision form.
 
+    The buttons that filter the list or turn its pages submit this form too, so that the selection and the reason are
+    not lost. They send no ``decision``.
+
     ``selected`` has the targets of single changes, and ``selected_groups`` has the keys of groups. ``token`` is for
-    local mode, which has no login.
+    local mode, which has no login. The fields ``text``, ``kind`` and ``category`` count only with ``filter``.
     """
 
-    decision: Literal["approve", "lift", "reject", "reject_selected"]
+    decision: Literal["approve", "lift", "reject", "reject_selected"] | None = None
     expected_checksum: str
     reason: str = ""
     selected: list[str] = []
     selected_groups: list[str] = []
     token: SecretStr | None = None
+    filter: bool = False
+    text: str = ""
+    kind: str = ""
+    category: str = ""
+
+    @property
+    def has_selection(self) -> bool:
+        """Whether anything is selected for rejection."""
+        return bool(self.selected or self.selected_groups)
+
+    def parse_filters(self) -> ReviewQuery:
+        """Return the query for the first page that passes the entered filters, or raise ``UsageError``."""
+        try:
+            return ReviewQuery.model_validate(self.model_dump(include={"text", "kind", "category"}))
+        except ValidationError as exc:
+            raise build_validation_error(exc.errors()) from None
 
 
 @router.get(RUN_PATH + "/review")
@@ -69,8 +90,10 @@ async def decide(
     query: Filters,
     form: Annotated[DecisionForm, Form()],
 ) -> Response:
-    """Decide on the plan that the review showed, and go to whatever needs attention next."""
+    """Decide on the plan that the review showed, and go to whatever needs attention next. Or show other changes."""
     try:
+        if form.decision is None:
+            return await _browse(service, request, binding_id, run_id, query, form)
         approval = await _submit_decision(service, get_caller(request), binding_id, run_id, form)
     except ApplyLedgerError as exc:
         return await _render_review(service, request, binding_id, run_id, query, form, exc)
@@ -81,16 +104,28 @@ async def decide(
     return RedirectResponse(build_run_url(binding_id, next_run or run_id) + "/review", status_code=303)
 
 
+async def _browse(
+    service: WebService, request: Request, binding_id: int, run_id: str, query: ReviewQuery, form: DecisionForm
+) -> Response:
+    """Show another part of the list, with whatever the user has entered so far."""
+    if form.filter:
+        query = form.parse_filters()
+    if form.has_selection or form.reason:
+        return await _render_review(service, request, binding_id, run_id, query, form)
+    # With nothing to carry over, the page can have an address that survives a reload and can be shared.
+    address = href(build_run_url(binding_id, run_id) + "/review", **query.model_dump(exclude_defaults=True))
+    return RedirectResponse(address + "#list", status_code=303)
+
+
 async def _submit_decision(
     service: WebService, caller: Caller, binding_id: int, run_id: str, form: DecisionForm
 ) -> Approval:
-    has_selection = bool(form.selected or form.selected_groups)
-    if form.decision == "reject_selected" and not has_selection:
+    if form.decision == "reject_selected" and not form.has_selection:
         raise UsageError("No change is selected.", next_action="select the changes to reject in the list below")
-    if form.decision != "reject_selected" and has_selection:
+    if form.decision != "reject_selected" and form.has_selection:
         raise UsageError(
             "Some changes are selected for rejection, but this decision would cover the whole plan.",
-            next_action="reject the selected changes first, or clear the selection",
+            next_action="reject the selected changes first, and then decide about the rest; or remove the ticks",
         )
     submit: Callable[..., Awaitable[Approval]]
     if form.decision in ("approve", "lift"):
@@ -121,22 +156,32 @@ async def _render_review(
     error: ApplyLedgerError | None = None,
 ) -> Response:
     run = await service.get_run(binding_id, run_id)
+    form = form or DecisionForm(expected_checksum=run.plan_checksum)
+    review = await service.reviews.get_stored(run, query, by_parent=run.approval is not None)
+    selection = await service.reviews.name_selection(run, form.selected, form.selected_groups)
+    offered = _list_offered_decisions(run, get_caller(request)) if service.commands else []
+    is_frozen = await service.ledger.freezes.get(binding_id) is not None
     return render_form(
         request,
         "review.html",
         title=f"Review {run_id}",
         current="/runs",
         error=error,
-        entered={
-            "reason": form.reason if form else "",
-            "selected": form.selected if form else [],
-            "selected_groups": form.selected_groups if form else [],
-        },
-        review=await service.reviews.get_stored(run, query, by_parent=run.approval is not None),
+        entered=form.model_dump(include={"reason", "selected", "selected_groups"}),
+        review=review,
+        selected_elsewhere=_omit_listed(selection, review.changes),
         later_revert=await _find_later_revert(service, run),
         query=query,
-        offered=_list_offered_decisions(run, get_caller(request)) if service.commands else [],
+        offered=offered,
+        is_frozen=is_frozen,
     )
+
+
+def _omit_listed(selection: Sequence[SelectedName], changes: Sequence[ObjectChange]) -> list[SelectedName]:
+    """Return the selected groups and changes that have no checkbox among the changes of a page."""
+    targets = {change.target for change in changes}
+    group_keys = {change.parent.key for change in changes if change.parent}
+    return [item for item in selection if item.value not in (group_keys if item.is_group else targets)]
 
 
 async def _find_later_revert(service: WebService, run: Run) -> str | None:
