@@ -122,7 +122,7 @@ async def test_request_can_only_be_rejected_during_a_freeze(net: Network, approv
 
 async def test_error_page_names_infrahub_if_that_has_failed(net: Network, private_dsns: dict[str, str]) -> None:
     run_id = (await net.sync()).plan.run.partition("/")[2]
-    net.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAVAILABLE, operation="any", count=None))
+    net.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAVAILABLE_503, operation="any", count=None))
     async with served(private_dsns, commands=net.context) as server, visitor(server, Role.OPERATOR) as user:
         response = await user.send(f"/bindings/1/runs/{run_id}/revert", await user.form("/status"))
     assert "<h1>Infrahub is not available</h1>" in response.text

@@ -75,7 +75,7 @@ async def _trace_other_changes(ledger: Ledger, run: Run, approval: Approval) -> 
     def record(targets: Iterable[str], fate: Fate) -> None:
         fates.update(dict.fromkeys(targets, fate))
 
-    if approval.state == "rejected" and approval.causes != {"unconfirmed_delete"}:  # That cause only needs --prune.
+    if approval.state == "rejected":
         undecided = await approvals.read_undecided_deletes(binding_id, approval)
         record((delete.target for delete in undecided), Fate("asked_again"))
 
