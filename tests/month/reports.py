@@ -258,8 +258,16 @@ class Explanations:
             return is_postponed or self._may_have_bad_row(node) or self._waits_with_parent(node)
         if difference.dropped_id is not None:  # The link shares the fate of that node.
             return self.explains(Difference(None, self._nodes[difference.dropped_id]))
+        if difference.field in node.values and self._waits_for_rename(node, difference.field):
+            return True
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
+
+    def _waits_for_rename(self, node: Node, field: str) -> bool:
+        """Return whether a field has a manual edit that will be asked about after a doubted rename is decided."""
+        waiting = [change for change in self._held if change.approval.rejection is None]
+        doubted = {change.target for change in [*waiting, *self._proposed] if change.is_doubted_rename}
+        return self._history.is_edited(node, field) and not doubted.isdisjoint([node.id, node.parent_id])
 
     def explains_value(self, node: Node, field: str, value: Any) -> bool:
         for change in [*self._held, *self._proposed]:
