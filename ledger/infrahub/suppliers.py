@@ -54,6 +54,6 @@ async def _find_suppliers(
 
 
 def _list_supplied_fields(kind: Kind) -> list[str]:
-    """Return the fields that objects can get from a kind. Its other lists are long, as they name all those objects."""
+    """Return the fields that an object can get from a kind, without the long list of all such objects."""
     links = [name for name, end in kind.relationships.items() if end.kind in ("Attribute", "Generic")]
-    return [*kind.attributes, *(name for name in links if name != "related_nodes")]
+    return [*kind.attributes, *links]

@@ -1,4 +1,4 @@
-"""Plans that create objects from templates. The sandbox copies nothing, so ``tests/live`` checks the results."""
+"""Plans that create objects from templates. The sandbox copies no components, so ``tests/live`` checks those."""
 
 from __future__ import annotations
 

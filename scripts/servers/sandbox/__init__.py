@@ -12,11 +12,12 @@ Simulated:
 * Opening, closing and merging Proposed Changes, without their checks.
 * A token with all permissions, a token without a role, and anonymous reads.
 * Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
+* The values and links that a new object gets from its template.
 * Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.
 
 Not simulated: diffs, reads of past states, RelationshipAdd and RelationshipRemove, accounts and roles, resource pools,
-what profiles and templates supply, computed attributes other than those of prefixes, custom ordering, events, webhooks,
-tasks and persistence.
+what profiles supply, the components of templates, computed attributes other than those of prefixes, custom ordering,
+events, webhooks, tasks and persistence.
 
 :class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
 are also available over HTTP under ``/sandbox``.

@@ -45,6 +45,8 @@ def _compile_attribute_field(kind: KindModel, name: str, field: str) -> Callable
         return lambda node: node.changed_at.get(name)
     if field == "updated_by":
         return lambda node: _get_editor(node.editors, node.changed_at.get(name))
+    if field == "source":
+        return lambda node: {"id": node.sources[name]} if name in node.sources else None
     if field in ("is_protected", "is_from_profile"):
         return lambda _node: False
     if field in ("label", "color", "description") and name in kind.choices:

@@ -18,6 +18,7 @@ class Node:
         linked_at: When an edge last changed, from either end. Queries report it as an update, but merges do not.
         created_by: The id of the token's account if a mutation created it, and None if it was put into the store.
         editors: The name of the account behind a change, by its time. Any other change is the administrator's.
+        sources: The id of the node that each attribute was created with as its ``source``. An edit leaves it alone.
         copies: The number of objects that racing creates stored under this id.
         as_written: True for the copy returned by a mutation, in which a null does not fall back to the default.
     """
@@ -36,6 +37,7 @@ class Node:
         "linked_at",
         "peers",
         "sequence",
+        "sources",
         "unique_keys",
         "updated_at",
         "values",
@@ -47,6 +49,7 @@ class Node:
         self.sequence = sequence
         self.values: dict[str, Any] = {}
         self.defaults: set[str] = set()
+        self.sources: dict[str, str] = {}
         self.peers: dict[str, dict[str, str]] = {}
         self.extra_edges: dict[str, dict[str, int]] = {}
         self.copies = 1
@@ -64,6 +67,7 @@ class Node:
         other = Node(self.id, self.kind, self.sequence, "")
         other.values = dict(self.values)
         other.defaults = set(self.defaults)
+        other.sources = dict(self.sources)
         other.peers = {slot: dict(peers) for slot, peers in self.peers.items()}
         other.extra_edges = {slot: dict(counts) for slot, counts in self.extra_edges.items()}
         other.copies = self.copies

@@ -46,6 +46,7 @@ from scripts.servers.sandbox.store.peers import (
     resolve_peers,
 )
 from scripts.servers.sandbox.store.removal import delete_node
+from scripts.servers.sandbox.store.templates import fill_from_template
 
 
 class ObjectStore(Protocol):
@@ -168,7 +169,8 @@ class BranchWriter:
 
     def _create(self, kind: KindModel, data: Mapping[str, Any], *, upserting: bool) -> Node:
         node_id = self._choose_id(kind, data.get("id"))
-        # The sandbox does not simulate templates and profiles, so assume that they supply what they can.
+        data = fill_from_template(self._branch, kind, data)
+        # The sandbox does not simulate profiles and resource pools, so assume that they supply what they can.
         given = {*data, *self._store.model.schema.find_suppliable_fields(kind.name, set(filter(data.get, data)))}
         missing = [(name, f"{name} is mandatory for {kind.name}") for name in kind.mandatory if name not in given]
         if missing:
@@ -179,6 +181,7 @@ class BranchWriter:
         node = Node(node_id, kind, self._store.next_sequence(), timestamp)
         node.values = draft.values
         node.defaults = {name for name, is_default in draft.defaults.items() if is_default}
+        node.sources = {name: data[name]["source"] for name in kind.attributes if (data.get(name) or {}).get("source")}
         node.changed_at = dict.fromkeys(kind.attributes, timestamp)
         node.peers = {kind.ends[name].slot: dict.fromkeys(ids, timestamp) for name, ids in draft.peers.items()}
         node.extra_edges = {
