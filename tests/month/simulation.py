@@ -240,17 +240,27 @@ class Month:
         """Follow the advice on a conflict that cannot end by itself, if both sources mean the same object.
 
         Either two names are swapped, and have two owners. Or an object has moved here and changed, and its row waits
-        for the other source's delete, which she has rightly rejected.
+        for the other source's delete, which she has rightly rejected. Or the sheet still owns a value of an object that
+        none of its rows describes any more.
         """
         report = self.reports[source]
         conflicts = {conflict.field for line in report.coverage for conflict in line.conflicts}
         waits_for_key = any(problem.key.endswith(OUTGOING_KEY) for problem in report.status.problems)
-        if ("name" in conflicts or waits_for_key) and "serial" not in conflicts:
+        is_lasting = "name" in conflicts or waits_for_key or self._has_conflict_with_former_row(report)
+        if is_lasting and "serial" not in conflicts:
             self.log.append(f"  she forces the conflicts of {source}")
             self.counts["forced_conflict"] += 1
             async with self._checking_writes(source):
                 await self.delivery.force_conflicts(self.model.sources[source])
             await self.review(source)
+
+    def _has_conflict_with_former_row(self, report: PassReport) -> bool:
+        sheet = self.model.sources[ASSETS].sync_name
+        described = {node.id for node in self.history.sheet.matches.certain.values()}
+        for line in report.coverage:
+            if line.destination_id not in described and any(conflict.owner == sheet for conflict in line.conflicts):
+                return True
+        return False
 
     def _free_taken_keys(self, source: str) -> None:
         """Follow the advice on a retired object whose name another has taken.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Sequence, Set
 
 from ledger.lifecycle.held_changes import HeldClaim
 from tests.month.history import History, Outcome
@@ -42,7 +42,7 @@ def require_true_verdicts(
         ambiguous=_find_namesakes(before),
         shared=history.find_shared(source),
         in_grace=before.keys() if settings.has_grace_period else set(),
-        needed=_find_needed(outcome.nodes),
+        needed=_find_needed(outcome.nodes) | _find_sensors_of_dropped_places(outcome.nodes, with_row),
         undelivered=before.keys() if outcome.had_fault else _find_deleted(proposed),
         has_older_request=bool(outcome.earlier_requests),
         has_failed_write=outcome.had_fault,
@@ -76,6 +76,11 @@ def _find_namesakes(nodes: Nodes) -> set[str]:
     keys = {node.id: (ENDPOINTS[node.kind], node.parent_id, node.name) for node in nodes.values()}
     counts = Counter(keys.values())
     return {node_id for node_id, key in keys.items() if counts[key] > 1}
+
+
+def _find_sensors_of_dropped_places(nodes: Nodes, with_row: Set[str]) -> set[str]:
+    """Return the sensors whose place has left the source but stays. A part is not deleted without its whole."""
+    return {node.id for node in nodes.values() if "place" in node.peer_ids and node.peer_ids["place"] not in with_row}
 
 
 def _find_needed(nodes: Nodes) -> set[str]:
