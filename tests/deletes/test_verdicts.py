@@ -8,8 +8,10 @@ from ledger import PlanOptions
 from ledger.app.context import Context
 from ledger.app.sync.status import get_sync
 from ledger.core.exit_codes import ExitCode
+from ledger.plan.ids import TargetId
 from producers.planner.reasons import Reason
 from producers.planner.report.removal_reports import REPORTS, Channel
+from producers.planner.triage.rejections import Rejections
 from tests.support.harness.sheets import DEVICES, KEEP, PORTS, SITES, Sheets, cli, sheets
 from tests.support.plans.planning import entry, mapped
 from tests.support.removal_reasons import Verdicts
@@ -41,6 +43,22 @@ async def test_object_that_a_stage_loses_is_a_problem_that_refuses_nothing(
     assert problem.examples == ["LabDevice 'sw4'", "LabPort 'sw4 / eth0'"]
     assert (await get_sync(context, "sheets")).state != "in_sync"
     assert {removal.reason for removal in verdicts[-1].removals.values()} == {Reason.UNEXPLAINED}
+    verdicts.clear()  # Otherwise they would fail this test, like any other.
+
+
+async def test_delete_that_is_left_alone_without_a_keeper_is_unexplained(
+    sheets: Sheets, context: Context, verdicts: list[Verdicts]
+) -> None:
+    await sheets.sync()
+    sheets.remove("sw4")
+    left_alone = {TargetId(node_id): "it stays" for node_id in sheets.read()}
+    nobody_kept = Rejections(rejected={}, kept=left_alone, rejected_by_run={}, kept_nodes={})
+
+    with mock.patch("producers.planner.triage.division.find_rejections", return_value=nobody_kept):
+        await sheets.sync()
+
+    assert {removal.reason for removal in verdicts[-1].removals.values()} == {Reason.UNEXPLAINED}
+    assert (await get_sync(context, "sheets")).state != "in_sync"
     verdicts.clear()  # Otherwise they would fail this test, like any other.
 
 

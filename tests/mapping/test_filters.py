@@ -214,22 +214,21 @@ async def select_from_sheet(
 
 @pytest.mark.parametrize("source", ["csv", "xlsx"])
 @pytest.mark.parametrize(("field", "heading"), [("Rack", "Cabinet"), ("rack.name", "rack.label")])
-async def test_is_not_empty_on_a_missing_heading_gives_no_plan(
-    tmp_path: Path, source: str, field: str, heading: str
+@pytest.mark.parametrize("operation", ["is_not_empty", "has_value"])
+async def test_filter_that_needs_a_value_under_a_missing_heading_gives_no_plan(
+    tmp_path: Path, source: str, field: str, heading: str, operation: str
 ) -> None:
     lines = [["name", heading, "note"], ["a", "R1", "new"], ["b", "", "#N/A"]]
     with pytest.raises(PlanRefusedError) as caught:
-        await select_from_sheet(tmp_path, lines, field, "is_not_empty", source)
+        await select_from_sheet(tmp_path, lines, field, operation, source)
     (finding,) = caught.value.findings
     assert f"has {field}." in finding.message
     assert "restore the column" in finding.next_action.lower()
 
 
-@pytest.mark.parametrize(("operation", "names"), [("is_empty", {"a"}), ("has_no_value", {"a"}), ("has_value", set())])
-async def test_other_tests_of_emptiness_accept_a_missing_heading(
-    tmp_path: Path, operation: str, names: set[str]
-) -> None:
-    assert await select_from_sheet(tmp_path, [["name", "Cabinet"], ["a", "R1"]], "Rack", operation) == names
+@pytest.mark.parametrize("operation", ["is_empty", "has_no_value"])
+async def test_filter_that_selects_blanks_accepts_a_missing_heading(tmp_path: Path, operation: str) -> None:
+    assert await select_from_sheet(tmp_path, [["name", "Cabinet"], ["a", "R1"]], "Rack", operation) == {"a"}
 
 
 @pytest.mark.parametrize("field", ["Rack", "rack.name"])

@@ -64,7 +64,7 @@ def cli(schema: dict[str, Any], tmp_path: Path, cli_database: Path) -> Iterator[
 
 @pytest.fixture
 def settings_toml(cli: CommandLine) -> str:
-    """Return the README's approval rules."""
+    """Return approval rules under which only a platform is deleted without an approver."""
     rules = 'require_approval = { deletes = { except = ["DcimPlatform"] }, more_than = 200 }'
     return f'[[destination]]\nurl = "{cli.sandbox.url}"\n{rules}'
 
