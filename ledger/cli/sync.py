@@ -196,12 +196,12 @@ class _Dialogue:
         manifest = review.plan.manifest
         title = label_plan(review.plan.content, manifest.holds or ()).title
         route = ", through a Proposed Change" if self._propose else ""
-        stderr.print(f"{title}{route}?")
         while True:
-            answer = read_answer("Answer overwrite, keep or later (the default): ") or "later"
+            answer = read_answer(f"{title}{route}? [overwrite/keep/later] ") or "later"
             for decision in _EDIT_DECISIONS:
                 if decision.startswith(answer):
                     return decision
+            stderr.print('Answer "overwrite", "keep" or "later".')
 
     def print_result(self, result: SyncResult, target: Target) -> None:
         """Print the runs of a pass, its problems and what to do next."""
@@ -236,6 +236,8 @@ class _Dialogue:
             _print_omissions(plan)
         print_unclaimed(plan)
         for run in runs.values():
+            if run in result.earlier_runs and run.state is RunState.REJECTED:  # The person has just kept the edits.
+                continue
             print_run(run, verbose=self._view.verbose, with_ids=self._view.verbose)
         if result.outcome == "unchanged":
             _print_unchanged(plan)

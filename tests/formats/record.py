@@ -206,7 +206,7 @@ def enrich_tags(cli: CommandLine) -> None:
 
     def write_sheet(owner: str) -> None:
         cli.source({"name": "b", "owner": owner})
-        (cli.folder / "config.yml").write_text(_SHEET)
+        (cli.folder / "config.yml").write_text(f"on_drift: overwrite\n{_SHEET}")
 
     write_sheet("network")
     cli.sync()

@@ -185,7 +185,7 @@ async def test_second_partial_sync_of_a_kind_is_no_first_sync(unsynced: Network)
 
 async def test_first_sync_goes_on_after_a_failed_run(unsynced: Network) -> None:
     net = unsynced
-    net.cli.sandbox.faults.add(FaultRule(mutation="LabDeviceUpdate", answer=FaultAnswer.INVALID_VALUE))
+    net.cli.sandbox.faults.add(FaultRule(kind="LabDevice", answer=FaultAnswer.INVALID_VALUE))
     assert (await net.sync(PlanOptions())).exit_code is not ExitCode.DONE
     assert "old" in net.read()
 
@@ -213,7 +213,7 @@ async def test_later_sync_asks_only_about_differing_values_of_objects_made_by_ha
 
     request = await net.sync()
     assert request.held_run is not None
-    assert request.held_run.request_labels.title == "Overwrite the manual edit of differs"
+    assert request.held_run.request_labels.title == "Overwrite the manual edit of differs; update differs"
     assert net.read()["empty"]["note"] == "theirs"
 
     await net.reject(request)

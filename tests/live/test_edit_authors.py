@@ -52,7 +52,9 @@ def test_drift_review_and_history_name_the_account(live_program: LiveProgram, ed
         entry("BuiltinTag", "tags", ["name"], mapped("name")),
         entry(GROUP, "groups", ["name"], mapped("name"), mapped("description"), *links),
     ]
-    config = write_config(live_program.folder, rows, mapping, destination={"name": "infrahub"}).path
+    config = write_config(
+        live_program.folder, rows, mapping, destination={"name": "infrahub"}, on_drift="overwrite"
+    ).path
     live_program.sync(config)
     branch = ("--branch", live_program.branch.name)
     created = json.loads(live_program.run("history", *branch))

@@ -36,7 +36,14 @@ def test_only_the_source_that_reads_an_edited_field_plans(live_program: LiveProg
         outcomes = []
         for source in sources:
             folder = live_program.folder / source
-            write_config(folder, rows[source], MAPPINGS[source], name=source, destination={"name": "infrahub"})
+            write_config(
+                folder,
+                rows[source],
+                MAPPINGS[source],
+                name=source,
+                destination={"name": "infrahub"},
+                on_drift="overwrite",
+            )
             result = live_program.sync(folder / f"{source}.yml")
             outcomes.append("shortcut" if result["shortcut"] else result["outcome"])
         return outcomes
