@@ -317,3 +317,15 @@ async def test_first_sync_ends_with_the_merge_of_its_proposal(unsynced: Network)
     create(net, "LabDevice", "sw6", note="mine")
     net.add("devices", "sw6", note="theirs", tags=[])
     assert answer(net, "", "--yes", "--propose") == ExitCode.APPROVAL_MISSING
+
+
+async def test_new_policy_is_recorded_once_without_a_proposal(unsynced: Network) -> None:
+    net = unsynced
+    net.config["on_drift"] = "overwrite"  # It is recorded as no policy, like the default of version 1.0.0rc3.
+    await net.sync()
+    del net.config["on_drift"]
+
+    for outcome in ("committed", "unchanged"):
+        result = await net.app.sync(net.write(), PRUNE, policy=Policy(deliver="proposed_change"))
+        assert result.outcome == outcome
+    assert net.cli.sandbox.store.proposed_changes.items == []

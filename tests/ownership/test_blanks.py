@@ -109,7 +109,7 @@ async def test_entered_value_stays_until_the_source_supplies_one(lab: Lab) -> No
     assert await lab.list_drift() == [("h", "note")]
 
     run = await lab.plan("netbox", host(note="theirs"))
-    assert [hold.cause for hold in run.holds] == ["manual_edit"]
+    assert [hold.cause for hold in (run.held or run).holds] == ["manual_edit"]
 
 
 async def test_drift_lists_an_entered_value_only_where_the_entry_of_the_object_maps_it(lab: Lab) -> None:
@@ -171,7 +171,7 @@ async def test_later_source_keeps_what_was_entered_in_a_synced_object(lab: Lab, 
     assert await lab.list_drift() == [("h", "note")]
 
     run = await lab.plan("third", host(note="theirs"))
-    assert [hold.cause for hold in run.holds] == ["manual_edit"]
+    assert [hold.cause for hold in (run.held or run).holds] == ["manual_edit"]
 
 
 async def test_entered_value_stays_in_place_of_a_default_or_of_mandatory_blank_text(strict_lab: Lab) -> None:
