@@ -344,7 +344,10 @@ async def test_reassigned_id_is_not_trusted_until_it_is_replaced(site: Installat
     await site.app.sync("config.yml")  # The run fails, so b keeps the id that a now has.
     node_of_b = site.find("b")
     site.cli.sandbox.store.delete(site.find("a"), branch=site.cli.branch)
-    await site.app.sync("config.yml")
+    request = await site.app.sync("config.yml")
+    assert request.held_run is not None
+    await site.app.approve(request.held_run.run_id, reason="Create it again.")
+    await site.app.wait(request.held_run.run_id)
     assert site.find("b") == node_of_b != site.find("a")
 
 

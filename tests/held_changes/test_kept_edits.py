@@ -34,6 +34,7 @@ async def require_left_alone(net: Network) -> None:
 
 
 async def test_kept_edit_needs_no_attention(net: Network) -> None:
+    net.rows["sw1"]["note"] = "theirs"
     edit(net, "sw1", note="mine")
     request = await net.sync()
     run = await net.app.get_run(get_request(request))
@@ -122,7 +123,6 @@ async def test_another_value_or_a_lift_asks_again(net: Network, cause: str, poli
 
 async def test_changes_that_waited_with_kept_names_and_links_are_applied(net: Network) -> None:
     edit(net, "sw1", name="mine", tags=[net.find("spare")])
-    net.rows["ip"]["port"] = None
     edit(net, "ip", port=net.find("sw3:1"))
     edit(net, CABLE, ends=[net.find("sw1:1"), net.find("sw4:1")])
     net.rows["sw1"] |= {"note": "later", "tags": ["old", "new"]}
@@ -191,6 +191,7 @@ async def test_deleted_device_stays_deleted_while_its_cable_keeps_syncing(net: N
 
 
 async def test_edit_can_be_kept_while_a_delete_of_the_same_request_is_approved(net: Network) -> None:
+    net.rows["sw3"]["note"] = "theirs"
     edit(net, "sw3", note="mine")
     net.delete("sw5")
     await net.reject(await net.sync(), "sw3")

@@ -205,10 +205,10 @@ async def test_policy_of_the_owner_binds_another_source_until_it_changes(lab: La
     inventory = hosts(note="a", community=None, place="ams", tags=["red"])
     await lab.sync("a", inventory, **KEEP)
     lab.edit("h", note="mine", community="mine", place=lab.find("ber").id, tags=[lab.find("blue").id])
-    assert not (await lab.sync("b", inventory)).has_changes
-    await lab.sync("a", inventory)
+    assert not (await lab.sync("b", inventory, config={"on_drift": "overwrite"})).has_changes
+    await lab.sync("a", inventory, config={"on_drift": "overwrite"})
     lab.edit("h", note="mine")
-    await lab.sync("b", inventory)
+    await lab.sync("b", inventory, config={"on_drift": "overwrite"})
     assert lab.find("h").values["note"] == "a"
 
 

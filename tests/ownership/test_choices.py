@@ -194,7 +194,7 @@ async def test_write_is_credited_to_the_last_effective_choice_before_it(lab: Lab
     await lab.sync("b", host(note="b"))
     await choose(lab, "b", actor="afterwards")
     lab.edit("h", note="by hand")
-    await lab.sync("b", host(note="b"))
+    await lab.sync("b", host(note="b"), config={"on_drift": "overwrite"})
 
     assert await list_choosers(lab) == [("h", "note", "grace")]
 

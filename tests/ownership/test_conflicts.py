@@ -136,8 +136,8 @@ async def test_node_deleted_by_hand_is_released_and_created_again(lab: Lab) -> N
     await lab.sync("a", host(tags=["red"]))
     old = lab.find("red").id
     lab.pipeline.sandbox.store.delete(old, branch=lab.pipeline.branch)
-    await lab.sync("b", host(tags=["blue"]))
-    await lab.sync("a", host(tags=["red"]))
+    await lab.sync("b", host(tags=["blue"]), config={"on_drift": "overwrite"})
+    await lab.sync("a", host(tags=["red"]), config={"on_drift": "overwrite"})
     assert lab.get_peers("h", "tags") == {"red", "blue"}
     assert not (await lab.read_ownership()).objects[old].claims
 
@@ -270,7 +270,7 @@ async def test_keyless_peer_of_unmapped_kind_is_kept_by_node_id(lab: Lab) -> Non
     peers = [lab.pipeline.add("LabNote", name="memo"), lab.pipeline.add("LabTag", name="by hand")]
     lab.pipeline.add("LabHost", name="h", tags=peers)
     run = await lab.sync("a", host(tags=["red"]))
-    assert (lab.get_peers("h", "tags"), run.manifest.format_version) == ({"memo", "red"}, 100)
+    assert (lab.get_peers("h", "tags"), run.manifest.format_version) == ({"by hand", "memo", "red"}, 100)
     assert "LabNote" not in render_text(run.run_dir, detail=True)
 
 

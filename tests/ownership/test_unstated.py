@@ -172,16 +172,28 @@ async def test_edit_of_an_unconfirmed_value_is_a_manual_edit(
 
 
 @pytest.mark.slow
-async def test_unconfirmed_values_that_a_person_removes_are_forgotten(lab: Lab) -> None:
+async def test_unconfirmed_values_that_a_person_removes_are_forgotten_under_overwrite(lab: Lab) -> None:
     await sync_netbox(lab)
-    await sync_sheet(lab, FILLED | {"tags": ["core", "leased"]})
-    await sync_sheet(lab, None)
+    await sync_sheet(lab, FILLED | {"tags": ["core", "leased"]}, config={"on_drift": "overwrite"})
+    await sync_sheet(lab, None, config={"on_drift": "overwrite"})
     lab.edit("sw1", note=None, place=None, tags=[lab.find("leased").id])
 
     await sync_netbox(lab, config={"on_drift": "keep"})
 
     assert (await lab.get_state("sw1")).collect_unstated() == {"sheet": Claim(peers={"tags": [lab.find("leased").id]})}
     assert await lab.list_drift() == []
+
+
+@pytest.mark.slow
+async def test_row_that_returns_asks_before_it_restores_a_removed_value(lab: Lab) -> None:
+    await fall_silent(lab)
+    lab.edit("sw1", note=None)
+    await sync_netbox(lab)
+    assert await lab.list_drift() == [("sw1", "note")]
+
+    run = await lab.plan("sheet", build_inventory(sw1=FILLED, sw2=BLANK), **ENRICHES)
+
+    assert [hold.cause for hold in (run.held or run).holds] == ["manual_edit"]
 
 
 @pytest.mark.slow

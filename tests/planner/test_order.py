@@ -79,6 +79,7 @@ async def test_cycle_of_mandatory_references_is_an_error_of_its_rows(pipeline: P
 
 @pytest.mark.rules("A30", "P145", "C35")
 async def test_recorded_delete_follows_the_update_that_drops_its_reference(pipeline: Pipeline) -> None:
+    pipeline.config["on_drift"] = "overwrite"
     pipeline.add("LabSite", name="s", tags=[pipeline.add("LabTag", name="gone")])
     run = await pipeline.plan({"tags": [], "sites": [{"name": "s", "tags": []}]}, [TAGS, SITES])
     assert [(item.action, item.tier) for item in operations(run)] == [("update", 0), ("delete", 1)]

@@ -138,6 +138,7 @@ async def test_partial_match_of_a_pattern_gives_a_warning(pipeline: Pipeline) ->
 
 @pytest.mark.slow
 async def test_group_has_members_of_mixed_kinds(pipeline: Pipeline) -> None:
+    pipeline.config["on_drift"] = "overwrite"
     pipeline.add("LabSystem", name="a", code="a")
     mapping = [HOSTS, entry("LabGroup", "groups", ["name"], mapped("name"), mapped("members", reference="CoreNode"))]
     for members in (["a", "z"], ["a"], ["z", "a"], []):
@@ -157,6 +158,7 @@ async def test_null_overrides_optional_value_of_template(pipeline: Pipeline) -> 
 
 @pytest.mark.parametrize("maps_profiles", [True, False])
 async def test_peer_from_profile_satisfies_null(pipeline: Pipeline, maps_profiles: bool) -> None:
+    pipeline.config["on_drift"] = "overwrite"
     systems = {name: pipeline.add("LabSystem", name=name, code=name) for name in ("inherited", "own")}
     profile = pipeline.add("ProfileLabHost", profile_name="base", system=systems["inherited"])
     for name, system in systems.items():

@@ -127,6 +127,7 @@ async def test_numbers_reach_the_destination_exactly(pipeline: Pipeline) -> None
 @pytest.mark.slow
 @pytest.mark.rules("A35", "P19", "H30", "P91", "A34")
 async def test_null_clears_a_field_and_an_absent_field_is_left_alone(pipeline: Pipeline) -> None:
+    pipeline.config["on_drift"] = "overwrite"
     peers = {"parent": pipeline.add("LabSite", name="top", asset="top"), "tags": [pipeline.add("LabTag", name="t")]}
     pipeline.add("LabSite", name="dc1", description="old", status="drained", code="OLD", **peers)
     row = {"name": "dc1", "description": None, "status": None, "parent": None, "tags": None}

@@ -166,9 +166,10 @@ async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: 
         site.edit("a", "edited")
         return (await site.sync()).state, site.read()["a"]
 
+    site.write(on_drift="overwrite")
     await site.sync()
     assert [await edit_and_sync() for _ in range(3)] == [("in_sync", "old")] * 2 + [("problems", "edited")]
-    site.write("abcd")  # A run without that write does not end the problem.
+    site.write("abcd", on_drift="overwrite")  # A run without that write does not end the problem.
     assert await edit_and_sync() == ("problems", "edited")
     clock.advance(11)
     assert await edit_and_sync() == ("problems", "old")
@@ -182,6 +183,7 @@ async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: 
 @pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 async def test_object_that_is_deleted_after_every_pass_is_a_problem(site: Installation) -> None:
+    site.write(on_drift="overwrite")
     states = []
     for _ in range(5):
         states.append((await site.sync()).state)

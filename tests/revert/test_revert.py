@@ -429,7 +429,7 @@ async def test_manual_links_that_a_run_undid_from_their_other_end_are_kept_after
     lab.edit("h", place=campus and lab.find(campus).id, tags=[lab.find("blue").id])
     lab.pipeline.add("LabHost", name="unmapped", place=lab.find("north").id)
     before = await lab.dump()
-    run = await lab.load("a", inventory)
+    run = await lab.load("a", inventory, config={"on_drift": "overwrite"})
     assert lab.get_peers("north", "hosts") == {"h"}
 
     await lab.revert(run)
@@ -442,9 +442,9 @@ async def test_manual_links_that_a_run_undid_from_their_other_end_are_kept_after
 @pytest.mark.slow
 @pytest.mark.parametrize("supplier", ["a", "later"])
 async def test_blank_keeps_an_entered_value_that_a_revert_has_brought_back(lab: RevertLab, supplier: str) -> None:
-    await lab.load("a", host(note=None))
+    await lab.load("a", host(note=None), config={"on_drift": "overwrite"})
     lab.edit("h", note="manual")
-    await lab.revert(await lab.load(supplier, host(note="wrong")))
+    await lab.revert(await lab.load(supplier, host(note="wrong"), config={"on_drift": "overwrite"}))
 
     assert lab.find("h").read("note") == "manual"
     assert operations(await lab.plan("a", host(note=None))) == []

@@ -154,12 +154,15 @@ class CommandLine:
             **self.variables,
         }
 
-    def source(self, *rows: dict[str, Any], name: str = "tags") -> None:
+    def source(self, *rows: dict[str, Any], name: str = "tags", on_drift: str | None = None) -> None:
         """Write the source's rows and its configuration file."""
         (self.folder / "data").mkdir(exist_ok=True)
         lines = "".join(json.dumps({"id": str(number), **row}) + "\n" for number, row in enumerate(rows))
         (self.folder / "data" / "tags.jsonl").write_text(lines, encoding="utf-8")
-        (self.folder / "config.yml").write_text(CONFIGURATION.replace("name: tags", f"name: {name}"), encoding="utf-8")
+        configuration = CONFIGURATION.replace("name: tags", f"name: {name}")
+        if on_drift is not None:
+            configuration += f"on_drift: {on_drift}\n"
+        (self.folder / "config.yml").write_text(configuration, encoding="utf-8")
 
     def declare(self, *lines: str) -> None:
         """Write a settings file that declares this test's destination, followed by more lines of TOML."""

@@ -48,9 +48,9 @@ class Installation:
         """The Python API of the installation."""
         return Application(self.context)
 
-    def write(self, names: str = "abc", description: str = "old") -> None:
+    def write(self, names: str = "abc", description: str = "old", *, on_drift: str | None = None) -> None:
         """Give the source a tag for each letter."""
-        self.cli.source(*({"name": name, "description": description} for name in names))
+        self.cli.source(*({"name": name, "description": description} for name in names), on_drift=on_drift)
 
     def read(self) -> dict[str, str]:
         """Return the descriptions at the destination, by name."""

@@ -66,6 +66,8 @@ class Pipeline:
     """The binding's id, once the ledger has been opened."""
     sent: list[dict[str, Any]] = field(default_factory=list)
     """The GraphQL requests of all writers, look-ups included, in order."""
+    config: dict[str, Any] = field(default_factory=dict)
+    """Further keys for the top of the file that :meth:`plan` writes."""
     runs: int = 0
     freshness_batch_size: int = 100
     precedence: Precedence = field(default_factory=Precedence)
@@ -134,7 +136,8 @@ class Pipeline:
         self, rows: Rows, mapping: Sequence[Mapping[str, Any]], *, page_size: int = 50, **options: Any
     ) -> Plan:
         """Plan these rows with this mapping against the branch as it is now."""
-        return await self.plan_loaded(write_config(self.folder, rows, mapping), page_size=page_size, **options)
+        loaded = write_config(self.folder, rows, mapping, **self.config)
+        return await self.plan_loaded(loaded, page_size=page_size, **options)
 
     async def plan_loaded(self, loaded: LoadedConfiguration, *, page_size: int = 50, **options: Any) -> Plan:
         """Plan a configuration whose rows are in place."""
