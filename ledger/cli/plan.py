@@ -189,8 +189,8 @@ class PlanFlags:
         bool,
         typer.Option(
             "--allow-rowcount-drop",
-            help="Do not ask for confirmation when the source has lost more than half of its rows for one kind of "
-            "object. Approval rules still apply.",
+            help="Do not ask for confirmation when the source has lost many objects of a kind, or most values of a "
+            "field. Approval rules still apply.",
             rich_help_panel=PLANNING_SECTION,
         ),
     ] = False

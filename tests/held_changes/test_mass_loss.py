@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+from collections.abc import Iterable
 from typing import Any
 
 import pytest
@@ -135,3 +136,29 @@ async def test_undoing_different_edits_is_no_loss(lab: Lab) -> None:
     for number in range(5):
         lab.edit(f"h{number}", note=f"edit {number}")
     assert not list_reasons(await lab.plan("a", hosts(5)))
+
+
+def export_column(field: str, values: Iterable[Any]) -> Inventory:
+    return {"Host": {f"h{number}": {field: value} for number, value in enumerate(values)}}
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "moved"),
+    [
+        ("abcdef", "bcdefa", "6 of 6"),
+        ("abcdef", "badcef", None),
+        ("abcdefghij", "bcdeafghij", None),
+        ("aabbccddee", "bbccddeeaa", None),
+        ("a b c d e ", " a b c d e", "5 of 5"),
+    ],
+    ids=["sorted", "fewer than five", "only half", "not distinct", "into blank cells"],
+)
+async def test_values_that_move_to_other_objects_are_lost(lab: Lab, before: str, after: str, moved: str | None) -> None:
+    await lab.sync("a", export_column("note", before))
+    expected = [f"{moved} LabHost.note values have moved to other objects"] if moved else []
+    assert list_reasons(await lab.plan("a", export_column("note", after))) == expected
+
+
+async def test_numbers_may_move(lab: Lab) -> None:
+    await lab.sync("a", export_column("mtu", range(1, 9)))
+    assert not list_reasons(await lab.plan("a", export_column("mtu", range(2, 10))))
