@@ -60,10 +60,10 @@ def lab_sandbox() -> Iterator[RunningSandbox]:
 async def list_entered(lab: Lab) -> list[str]:
     """Return the fields for which the delete of everything waits."""
     run = await lab.plan("a", {"Host": {}}, prune_adopted=True, allow_rowcount_drop=True)
-    [delete] = [item for item in read_saved_plan(run.run_dir).resources(unchanged=False) if item.cascade]
+    [delete] = [item for item in read_saved_plan(run.parts[-1].run_dir).resources(unchanged=False) if item.cascade]
     assert delete.line is not None
     names = sorted(f"{item.kind}.{name}" for item in delete.cascade for name in delete.line.entered.get(item.id, ()))
-    assert bool(run.holds) is bool(names)
+    assert (run.held_part is not None) is bool(names)
     return names
 
 
@@ -83,7 +83,7 @@ async def test_derived_label_does_not_count_even_after_a_rename(lab: Lab) -> Non
     await lab.sync("a", {"Host": {"core_switch_2": {"id": 1}}}, config=tracked)
     run = await lab.plan("a", {"Host": {}}, config=tracked, prune=True, allow_rowcount_drop=True)
     assert run.deletes_count == 1
-    assert not run.holds
+    assert run.held_part is None
 
 
 async def test_values_of_any_source_do_not_count(lab: Lab) -> None:
@@ -131,6 +131,6 @@ async def test_field_that_mirrors_its_source_does_not_count(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"h": {"note": "n"}, "other": {"note": "n"}}}, settings=mirrored)
     remaining = {"Host": {"other": {"note": "n"}}}
     lab.edit("h", note="edited")
-    assert not (await lab.plan("a", remaining, settings=mirrored, prune=True)).holds
+    assert (await lab.plan("a", remaining, settings=mirrored, prune=True)).held_part is None
     lab.edit("h", label="typed")
-    assert (await lab.plan("a", remaining, settings=mirrored, prune=True)).holds
+    assert (await lab.plan("a", remaining, settings=mirrored, prune=True)).held_part is not None

@@ -127,8 +127,9 @@ async def test_adopted_object_needs_its_option_and_is_stored_without_passwords(l
     lab.pipeline.add("LabHost", name="never mapped")
     await load(lab, {"Host": {"h": {}}})
     assert list_writes(await prune(lab, {"Host": {}})) == []
-    run = await prune(lab, {"Host": {}}, prune_adopted=True)
-    (item,) = (item for operation in operations(run) for item in operation.cascade or ())
+    run = await lab.plan("a", {"Host": {}}, prune_adopted=True, allow_rowcount_drop=True)
+    assert run.held_part is not None
+    (item,) = (item for operation in operations(run.held_part) for item in operation.cascade or ())
     assert (item.values, item.secrets) == ({"name": "h", "mtu": 9000}, ["key"])
     assert item.links == {"place": {campus: "LabCampus"}}
 

@@ -45,13 +45,25 @@ def lab_sandbox() -> Iterator[RunningSandbox]:
 
 @pytest.fixture
 async def prune(lab: Lab) -> Plan:
-    """Return the plan that deletes a host and its card. A sheet supplies one secret, and a person has typed two."""
+    """Return the held delete of a host and its card. A sheet supplies one secret, and a person has typed two."""
     inventory: Inventory = {"Host": {"h": {"license_key": "L-1"}}, "Card": {"c": {"host": "h"}}}
     await lab.sync("a", inventory)
     await lab.sync("sheet", {"Host": {"h": {"snmp_ro": "public"}}}, entries={"Host": {"update_only": True}})
     lab.edit("h", enable_secret="hunter2", has_password=True, asset_key="A-1", note="spare")
     lab.edit("c", ilo_pw="hunter2")
-    return await lab.plan("a", {"Host": {}, "Card": {}}, prune=True, allow_rowcount_drop=True)
+    run = await lab.plan("a", {"Host": {}, "Card": {}}, prune=True, allow_rowcount_drop=True)
+    assert run.held is not None
+    await lab.apply(run)
+    return run.held
+
+
+async def confirm(lab: Lab, plan: Plan) -> ExitCode:
+    """Submit a held plan, and confirm it if it waits."""
+    outcome = await lab.pipeline.apply(plan, policy=ALLOW, ledger_position=len(lab.pipeline.log))
+    if outcome.exit_code is ExitCode.APPROVAL_MISSING:
+        await lab.pipeline.decide("plan.approved", plan.run_id)
+        outcome = await lab.pipeline.drain(plan.run_id)
+    return outcome.exit_code
 
 
 def get_cascade(plan: Plan) -> list[RemovedObject]:
@@ -73,13 +85,12 @@ def test_only_optional_unmapped_secrets_outside_keys_are_left_out(prune: Plan) -
 @pytest.mark.parametrize(("value", "exit_code"), [("changed", ExitCode.DONE), (None, ExitCode.STALE)])
 async def test_writer_checks_only_that_it_is_set(lab: Lab, prune: Plan, value: Any, exit_code: ExitCode) -> None:
     lab.edit("h", enable_secret=value)
-    outcome = await lab.pipeline.apply(prune, policy=ALLOW, ledger_position=len(lab.pipeline.log))
-    assert outcome.exit_code is exit_code
+    assert await confirm(lab, prune) is exit_code
 
 
 async def test_revert_says_what_it_cannot_restore(lab: Lab, prune: Plan) -> None:
-    reverts = RevertLab(lab.pipeline)
-    revert = await reverts.revert(await reverts.execute(prune))
+    assert await confirm(lab, prune) is ExitCode.DONE
+    revert = await RevertLab(lab.pipeline).revert(prune)
     lost = [f"not restorable: the password {name} was not stored" for name in ("enable_secret", "ilo_pw")]
     assert list_reasons(revert) == lost
     assert (lab.find("h").values["snmp_ro"], lab.find("h").values["enable_secret"]) == ("public", None)
