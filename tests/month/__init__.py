@@ -3,7 +3,7 @@
 ``invariants``
     What must be true. Read this first.
 ``history``, ``nodes``, ``sheet``, ``grace``, ``supplies``
-    The facts by which the invariants judge.
+    The facts by which the invariants judge. ``tests.support.entered_values`` has those about what people entered.
 ``model``
     The network as it really is, and what each source says about it. It knows nothing of the product.
 ``servers``

@@ -44,7 +44,7 @@ def require_true_verdicts(
         in_grace=before.keys() if settings.has_grace_period else set(),
         needed=_find_needed(outcome.nodes) | _find_sensors_of_dropped_places(outcome.nodes, with_row),
         undelivered=before.keys() if outcome.had_fault else _find_deleted(proposed),
-        has_older_request=bool(outcome.earlier_requests),
+        has_older_request=bool(outcome.earlier_requests or proposed),
         has_failed_write=outcome.had_fault,
     )
     known_plans = []

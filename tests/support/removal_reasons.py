@@ -59,7 +59,7 @@ class PassFacts:
         in_grace: The nodes whose deletes may have to wait for a grace period.
         needed: The nodes whose deletes may be blocked by an object that stays.
         undelivered: The nodes whose deletes wait in a Proposed Change, or may have been lost with a failed write.
-        has_older_request: Whether a request was waiting before the pass. Further deletes may wait for its decision.
+        has_older_request: Whether an earlier request or a Proposed Change is open. Further deletes may wait for it.
         has_rejected_replacement: Whether a replacement is rejected. That also rejects the old node's delete.
         has_failed_write: Whether Infrahub has refused a write of this source.
     """
