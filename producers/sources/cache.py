@@ -16,6 +16,9 @@ the rows. If a row changes between those two steps, the next read simply fetches
 The cursor consists of the time of the newest log entry and the number of entries up to that time. A slow transaction
 can later add an entry with an older time. That entry changes the number, which forces a full read. Rereading only the
 last few minutes of the log would not be safe, because a transaction can take any length of time.
+
+A script can also edit a row without any log entry. While the log is quiet, the rows are therefore *rechecked* with a
+full read, as often as that is cheap. A read that has a logged edit to deliver stays incremental, so webhooks stay fast.
 """
 
 from __future__ import annotations
@@ -25,7 +28,8 @@ import re
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from copy import deepcopy
-from datetime import datetime
+from datetime import datetime, timedelta
+from time import monotonic
 from typing import Any
 
 from pydantic import BaseModel, Field
@@ -33,7 +37,7 @@ from pydantic import BaseModel, Field
 from ledger.core.text import escape_text
 from ledger.plan.files import translate_write_errors
 from ledger.plan.report import LossCause
-from producers.cache import CacheFile, CachePolicy, FullReadRequiredError, ReadMode
+from producers.cache import MAX_AGE, CacheFile, CachePolicy, FullReadRequiredError, ReadMode
 from producers.sources import side_effects
 from producers.sources.change_log import Changes, LogCursor
 from producers.sources.context import RowObserver
@@ -44,6 +48,8 @@ from producers.sources.rest import LoggedSource
 
 _OBJECT_URL = re.compile(r'/api/([a-z_-]+/[a-z0-9_-]+)/([0-9a-f-]+)/"')
 _MIN_ENTRY_LIMIT = 1000  # Up to this many entries, the log is used however few rows there are.
+_RECHECK_FACTOR = 100  # Rechecks keep the server busy for at most a hundredth of the time.
+MIN_RECHECK_INTERVAL = timedelta(minutes=1)
 
 
 class LostColumn(BaseModel):
@@ -69,6 +75,7 @@ class _Cache(CacheFile):
     Attributes:
         fingerprints: The fingerprints of the settings and the mapping. They reveal no credential.
         permissions: The hash of the view permissions, or an empty string if they were unknown.
+        full_read_seconds: How long the last full read took.
         rows: The rows as JSON, by endpoint and id.
         lost_columns: The lost columns that were noticed since each endpoint was last read in full.
     """
@@ -78,8 +85,15 @@ class _Cache(CacheFile):
     fingerprints: dict[str, str]
     cursor: LogCursor
     permissions: str = ""
+    full_read_seconds: float = 0
     rows: dict[str, dict[str, str]] = Field(default_factory=dict)
     lost_columns: list[LostColumn] = Field(default_factory=list)
+
+    @property
+    def recheck_at(self) -> datetime:
+        """The time from which a read is full, unless the log has a new entry."""
+        interval = _RECHECK_FACTOR * timedelta(seconds=self.full_read_seconds)
+        return self.full_read_at + min(max(interval, MIN_RECHECK_INTERVAL), MAX_AGE)
 
 
 class CachingSource:
@@ -91,7 +105,7 @@ class CachingSource:
     Attributes:
         mode: ``incremental`` if :meth:`open` found a usable cache, and the log says what has changed since.
         cursor: The end of the log before the rows were read, or None if the log cannot be used.
-        expiry: When the cache that :meth:`save` has written stops being usable.
+        expiry: When the cache that :meth:`save` has written stops being usable, if the log stays quiet.
         earlier_lost_columns: The lost columns from the previous read, except for endpoints that are now read in full.
         fetched_rows: The first few rows that an incremental read has fetched, with all fields that the server sent, by
             endpoint and id. They save the author lookup a request.
@@ -122,6 +136,7 @@ class CachingSource:
         self._counts: dict[str, int | None] = {}
         self._full_reason: str | None = None
         self._full_endpoints: dict[str, list[str]] = defaultdict(list)  # By the reason, in an incremental read.
+        self._started = monotonic()
         self._rows_read = 0
         self._rows_reused = 0
 
@@ -170,6 +185,8 @@ class CachingSource:
             saved[row_id] = text
             self._rows_read += 1
             yield json.loads(text)
+        if self.mode == "full":  # Not in save(), which also waits for the read of Infrahub.
+            self._current.full_read_seconds = monotonic() - self._started
 
     def save(self, lost_columns: Iterable[LostColumn] = ()) -> None:
         """Replace the cache file with what was read, or raise ``ApplyLedgerError``."""
@@ -180,7 +197,7 @@ class CachingSource:
             return
         self._current.lost_columns = list(lost_columns)
         self._current.save(self._policy)
-        self.expiry = self._current.get_expiry(self._policy)
+        self.expiry = min(self._current.get_expiry(self._policy), self._current.recheck_at)
         self._current = None  # Planning needs the memory.
 
     def describe(self) -> str:
@@ -202,7 +219,10 @@ class CachingSource:
         for name in sorted(changes):
             if not side_effects.is_known_type(name):
                 raise FullReadRequiredError(f"a change of {escape_text(name)} may affect any row")
+        if not changes and self._policy.now >= previous.recheck_at:
+            raise FullReadRequiredError("periodic")
         current.continue_from(previous)
+        current.full_read_seconds = previous.full_read_seconds
         self.mode = "incremental"
         self._changes = changes
         self._have_permissions_changed = previous.permissions != current.permissions

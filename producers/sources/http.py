@@ -77,11 +77,14 @@ class RestSettings(ServerSettings):
         defaults = cls.parse({**settings, "url": None})  # The file may hold a placeholder.
         merged = dict(settings)
         for name in {"url", "token", "username", "password"}.difference(overridden):
-            for variable in getattr(defaults, f"{name}_env_vars"):
-                if environ.get(variable):
-                    merged[name] = environ[variable]
-                    break
+            if variable := defaults.find_variable(name, environ):
+                merged[name] = environ[variable]
         return cls.parse(merged)
+
+    def find_variable(self, name: str, environ: Mapping[str, str]) -> str | None:
+        """Return the name of the environment variable that overrides a setting, if one is set."""
+        variables: tuple[str, ...] = getattr(self, f"{name}_env_vars")
+        return next((variable for variable in variables if environ.get(variable)), None)
 
     def require(self, name: str) -> str:
         """Return a setting as plain text, or raise ``ConfigurationError`` if it is missing."""
@@ -90,6 +93,12 @@ class RestSettings(ServerSettings):
             places = " or ".join((*getattr(self, f"{name}_env_vars", ())[:1], f"source.settings.{name}"))
             raise build_setting_error(name, "is missing", f"set {places}")
         return value
+
+    def build_base_url(self) -> str:
+        """Return the address of the API, or raise ``ConfigurationError`` if ``url`` is missing."""
+        url = self.require("url")
+        prefix = f"/{self.api_endpoint.strip('/')}".rstrip("/")
+        return url if urlsplit(url).path.endswith(prefix) else url + prefix
 
     def build_route(self, url: str, environ: Mapping[str, str]) -> Route:
         """Return the route to the API or to its token endpoint."""
@@ -100,9 +109,8 @@ class RestClient:
     """Sends GET requests to the configured server, and never to another one."""
 
     def __init__(self, settings: RestSettings, environ: Mapping[str, str]) -> None:
-        prefix = f"/{settings.api_endpoint.strip('/')}".rstrip("/")
         url = settings.require("url")
-        self.base_url = url if urlsplit(url).path.endswith(prefix) else url + prefix
+        self.base_url = settings.build_base_url()
         self._settings = settings
         headers = _build_headers(settings)
         self._secrets = list_secrets(omit_public_headers({**dict(settings), "headers": headers}))

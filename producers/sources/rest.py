@@ -8,8 +8,9 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
+from ledger.core.errors import ConfigurationError
 from producers.cache import FullReadRequiredError
 from producers.config.settings import find_secret_settings
 from producers.errors import SourceUnreadableError
@@ -44,6 +45,13 @@ def _build_preset(prefix: str) -> dict[str, Any]:
     }
 
 
+class ReplacedAddress(NamedTuple):
+    """The API's address in the sync's file, and the environment variable that names a different one."""
+
+    location: str
+    variable: str
+
+
 class RestSource:
     """Rows from any JSON API. An endpoint is a path below ``api_endpoint``, with an optional query."""
 
@@ -55,6 +63,7 @@ class RestSource:
         self, *, settings: Mapping[str, Any], base_directory: Path, context: SourceContext, overridden: Collection[str]
     ) -> None:
         self._context = context
+        self._written_url = settings.get("url")
         self._settings = RestSettings.resolve({**self.PRESET, **settings}, context.environ, overridden)
         self._client_settings = self._settings.resolve_paths(base_directory)
         self._client = RestClient(self._client_settings, context.environ)
@@ -62,6 +71,18 @@ class RestSource:
         self.incomplete_read: str | None = None
         self.location = self._client.base_url
         self.effective_settings = self._settings.model_dump(exclude_defaults=True) | {"url": self.location}
+
+    def find_replaced_address(self) -> ReplacedAddress | None:
+        """Return the address in the file, if it is valid and a variable overrides it with another one."""
+        variable = self._settings.find_variable("url", self._context.environ)
+        if variable is None:
+            return None
+        try:
+            written = RestSettings.parse({"url": self._written_url, "api_endpoint": self._settings.api_endpoint})
+            location = written.build_base_url()
+        except ConfigurationError:  # The file has a placeholder, or no address.
+            return None
+        return None if location == self.location else ReplacedAddress(location, variable)
 
     def close(self) -> None:
         """Close the connections."""

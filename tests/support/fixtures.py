@@ -22,6 +22,7 @@ import yaml
 
 from ledger.cli.main import GC_THRESHOLDS
 from ledger.core.binding import DestinationBinding
+from producers.cache import MAX_AGE
 from tests.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server, lend_database
 from tests.support.servers.sessions import lend_sessions
@@ -113,6 +114,16 @@ def _restore_environment() -> Iterator[None]:
 def _share_temporary_server() -> Iterator[None]:
     """Put temporary ledgers on the cluster of this process. Starting one for each would take a second."""
     with mock.patch("ledger.store.temporary.create_temporary_database", lend_database):
+        yield
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _recheck_sources_daily() -> Iterator[None]:
+    """Keep the speed of the machine from deciding whether a read is full.
+
+    A subprocess does not inherit this, so a test must not count its requests to a source with a change log.
+    """
+    with mock.patch("producers.sources.cache.MIN_RECHECK_INTERVAL", MAX_AGE):
         yield
 
 

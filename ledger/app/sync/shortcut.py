@@ -296,14 +296,14 @@ class Shortcut:
         self, saved: _SavedPass, revisions: _Revisions, reader: InfrahubReader, watch: Watch
     ) -> str | None:
         """Return why the last plan may be out of date, or None. This avoids the expensive step of reading objects."""
+        if revisions.configuration != saved.revisions.configuration:
+            return "the settings or options have changed since the last sync"
+        if revisions.source != saved.revisions.source:  # Even if a recheck is due, a logged edit is read incrementally.
+            return "the source has changed"
         # The first comparison fails if the clock was set back.
         is_recent = saved.revisions.read_at <= revisions.read_at < saved.full_read_due_at
         if self.options.full_extract or not is_recent:
             return "a full read is due"
-        if revisions.configuration != saved.revisions.configuration:
-            return "the settings or options have changed since the last sync"
-        if revisions.source != saved.revisions.source:
-            return "the source has changed"
         if (
             revisions.deployment_id != saved.revisions.deployment_id
             or watch.schema.hash != saved.destination.schema_hash

@@ -114,6 +114,10 @@ class LoggedServer(RestServer):
         self._tables[endpoint][row_id] = {**_COLUMNS.get(endpoint, {}), **row, "id": row_id}
         return row_id
 
+    def update_unlogged(self, endpoint: str, row: Row) -> None:
+        """Edit a row without an entry, as a script can."""
+        self._tables[endpoint][row["id"]].update(row)
+
     def add_entry(self, endpoint: str, row_id: Any, action: str = "update", before: Row | None = None) -> None:
         """Log a change."""
         self.now += timedelta(seconds=1)
