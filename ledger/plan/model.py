@@ -174,7 +174,7 @@ class RemovedObject(StrictModel):
         values: Its own writable attributes. Nulls, defaults and the values of profiles are left out.
         links: For each writable relationship that has peers, the kind of each peer by node id.
         secrets: The names of the passwords that are set, whose values are never stored (G12). Unmapped attributes that
-            are named like secrets count as passwords.
+            are named like secrets count as passwords, and so do typed values that seem to hold one.
         peer_identities: The keys of its peers by node id, for display.
     """
 

@@ -27,6 +27,7 @@ from producers.config.model import IncrementalTable, LoadedConfiguration, SyncCo
 from producers.config.settings import expand_variables
 from producers.errors import PlanningError, PlanRefusedError
 from producers.planner.authors.source_edits import mark_source_edits
+from producers.planner.extract.column_warnings import warn_about_withheld_values
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.extract.loading import load_sides
 from producers.planner.extract.mapping import CompiledMapping, compile_mapping
@@ -35,7 +36,7 @@ from producers.planner.extract.snapshots import SnapshotSet
 from producers.planner.extract.source import SourceSide, load_source
 from producers.planner.match.missing_nodes import add_default_branch
 from producers.planner.match.row_ids import check_missing_ids
-from producers.planner.model import PlanningContext, SyncContext
+from producers.planner.model import Matches, PlanningContext, SyncContext
 from producers.planner.ownership.drift import collect_drift_policies, collect_mapped_fields, collect_row_set_attributes
 from producers.planner.ownership.lineage import resolve_lineage
 from producers.planner.pipeline import decide_plan
@@ -55,11 +56,12 @@ from producers.planner.triage.fingerprints import (
     compute_issuer,
     find_added_kinds,
 )
+from producers.planner.typed_secrets import warn_about_typed_secrets
 from producers.sources import Source, close_source, get_location, open_configured_source
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
 from producers.sources.custom_fields import select_custom_fields
-from producers.sources.rest import LoggedSource
+from producers.sources.rest import LoggedSource, RestSource
 
 _MAX_EXAMPLES = 3
 
@@ -141,6 +143,8 @@ async def _plan(
         )
     lineage = await resolve_lineage(config, request.reader, environ, run.warnings.append)
     fingerprints = compute_fingerprints(replace(loaded, config=config), settings, mapping)
+    if isinstance(source, RestSource):
+        _require_same_address(source, loaded, mapping, request.ledger.fingerprints or {})
     if isinstance(source, LoggedSource) and run.cache_policy is not None:
         custom_fields = select_custom_fields(config.mapped_entries, schema)
         run.source_cache = CachingSource(source, run.cache_policy, custom_fields, monitor.observe)
@@ -187,6 +191,7 @@ async def _plan(
     unmapped = await run.reporter.run_in_thread(monitor.summarise, schema)
     decided = replace(decided, omissions=decided.omissions.model_copy(update={"unmapped": unmapped}))
     # The status of a sync keeps only the first warnings.
+    run.warnings[:0] = await run.reporter.run_in_thread(_warn_about_passwords, context, extracted, decided.matches)
     run.warnings += await run.reporter.run_in_thread(monitor.list_warnings, schema, run.request.reader.binding.branch)
     run.warnings += extracted.collect_warnings(mapping)
     return await run.save(
@@ -204,6 +209,30 @@ async def _plan(
         is_mapping_changed=is_mapping_changed,
         source_log_time=None if log_time is None else log_time.astimezone(UTC).isoformat(),
     )
+
+
+def _require_same_address(
+    source: RestSource, loaded: LoadedConfiguration, mapping: CompiledMapping, confirmed: Mapping[str, str]
+) -> None:
+    """Raise ``PlanningError`` if a variable replaces the file's address, from which the ledger has been syncing.
+
+    Such a variable is usually left over from work on another server. If the ledger has not been syncing from the file's
+    address, that address is a placeholder.
+    """
+    replaced = source.find_replaced_address()
+    if replaced is None:
+        return
+    written_settings = source.effective_settings | {"url": replaced.location}
+    if compute_fingerprints(loaded, written_settings, mapping)["address"] == confirmed.get("address"):
+        raise PlanningError(
+            f"The environment variable {replaced.variable} names {source.location}, "
+            f"but {loaded.config.name} has been syncing from {replaced.location}.",
+            next_action=f"unset {replaced.variable}. If the server has moved, change the url in {loaded.path.name}",
+        )
+
+
+def _warn_about_passwords(context: PlanningContext, extracted: SourceSide, matches: Matches) -> list[str]:
+    return [*warn_about_withheld_values(extracted.records), *warn_about_typed_secrets(context, matches)]
 
 
 def _finish_reading(source: Source, source_cache: CachingSource | None, monitor: ColumnMonitor) -> None:

@@ -23,11 +23,13 @@ from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import Identity
 from ledger.plan.coverage import FieldConflict
+from ledger.plan.describe import SENSITIVE
 from ledger.plan.kinds import KindRenames
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.values import is_blank, normal_form, same_value
 from ledger.store.ledger import Ledger
+from producers.config.secret_names import holds_secret
 from producers.planner.extract.records import NodeRecord
 from producers.revert.ownership import OwnershipHistory
 
@@ -72,6 +74,8 @@ def build_conflict(
     node: PeerPointer, name: str, wanted: Any, current: Any, claimant: str | None = None
 ) -> RevertConflict:
     """Return a conflict for a field that keeps its ``current`` value. ``claimant`` is the blocking source, if any."""
+    if holds_secret(current, name):  # Somebody has typed it since the run, and the revert's plan is kept for ever.
+        current = SENSITIVE
     detail = FieldConflict(field=name, value=wanted, owner=claimant or "", owner_value=current, status="changed")
     return RevertConflict(node, detail)
 

@@ -152,6 +152,15 @@ async def test_update_names_only_those_who_changed_its_columns_since_the_last_wr
     assert await sync.read_statements() == {"a": "ada; bob", "b": "eve"}
 
 
+@pytest.mark.rules("G12")
+async def test_labelled_password_in_a_message_is_masked(sync: Sync) -> None:
+    await sync.apply()
+    sync.server.message = "New iLO password: Vx7-made-up for CHG-77"
+    sync.edit("ada", serial="2")
+
+    assert await sync.read_statements() == {"a": 'ada, "New iLO password: (sensitive) for CHG-77"'}
+
+
 @BOTH
 async def test_edit_during_a_pass_is_named_once_and_for_its_own_value(sync: Sync) -> None:
     await sync.apply()

@@ -33,11 +33,12 @@ from typing import Any
 import structlog
 
 from ledger.core.errors import ApplyLedgerError
+from ledger.core.labelled_passwords import mask_passwords
 from ledger.core.text import shorten_text
 from ledger.plan.canonical import object_key
 from ledger.plan.changes import Change
 from ledger.plan.coverage import MAX_MESSAGE_LENGTH, MAX_SOURCE_EDITS, SourceEdit, select_source_edits
-from ledger.plan.describe import escape_name
+from ledger.plan.describe import SENSITIVE, escape_name
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject
 from ledger.plan.values import is_blank, normal_form
@@ -578,7 +579,8 @@ def _build_edits(fields_by_edit: Mapping[RowEdit, Collection[str]]) -> list[Sour
     edits = []
     for edit, fields in fields_by_edit.items():
         if edit.user:
-            user, message = escape_name(edit.user), shorten_text(edit.message, MAX_MESSAGE_LENGTH)
+            user = escape_name(edit.user)
+            message = shorten_text(mask_passwords(edit.message, SENSITIVE), MAX_MESSAGE_LENGTH)
             edits.append(SourceEdit(user=user, time=_format_time(edit.time), message=message, fields=sorted(fields)))
     return edits
 

@@ -1,9 +1,10 @@
 """Warns about likely mistakes in the source columns that a mapping reads.
 
-There are four warnings:
+There are five warnings:
 
 * None of the rows that pass the filters has the column.
 * The column appears to contain a secret.
+* A value in the column is left out, because it seems to hold a password.
 * A transform replaces values in the column with null.
 * The regular expression in the schema matches only the start of a value. Infrahub would refuse to merge a branch that
   contains such a value.
@@ -11,17 +12,18 @@ There are four warnings:
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from ledger.core.schema import Attribute
-from ledger.core.text import escape_text, format_count
+from ledger.core.text import escape_text, format_count, join_examples
+from ledger.plan.report import MAX_EXAMPLES
 from ledger.plan.values import is_blank, matches_only_at_start
 from producers.config.paths import ABSENT, KEY_COLUMN, ColumnPath, find_keys, find_value
 from producers.config.secret_names import is_secret, is_secret_column, may_be_secret
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
-from producers.planner.extract.records import SourceRecord
+from producers.planner.extract.records import WITHHELD_ADVICE, SourceRecord
 
 
 class ColumnCheck:
@@ -80,6 +82,20 @@ class ColumnCheck:
                 f"{format_count(count, 'row')}, whereas infrahub-sync would keep the value. "
                 "If you intend to clear the value, give the result a new column name"
             )
+
+
+def warn_about_withheld_values(records: Iterable[SourceRecord]) -> Iterator[str]:
+    """Yield a warning for each field that some rows do not sync, because the value seems to hold a password."""
+    locations: dict[str, list[str]] = defaultdict(list)
+    for record in records:
+        for name in record.withheld:
+            locations[f"{record.kind}.{name}"].append(record.location)
+    for path, rows in sorted(locations.items()):
+        examples = join_examples(rows[:MAX_EXAMPLES], len(rows), "; ")
+        yield (
+            f"{path} is not synced from {examples}, because the value seems to hold "
+            f"a password, which the ledger would keep for ever. To sync it, {WITHHELD_ADVICE}"
+        )
 
 
 def warn_about_patterns(mapping: CompiledMapping, records: Iterable[SourceRecord]) -> Iterator[str]:

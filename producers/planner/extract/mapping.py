@@ -98,8 +98,9 @@ class FieldMapping:
         on_drift: The field's own policy for manual edits, if it has one.
         create_only: Whether only a create sets the field.
         qualify: Whether duplicates get qualified values in this field, or the dotted path of such a value.
-        refuses_secrets: Whether the row gets an error if the value has a key that is named like a secret.
-        allows_secrets: Whether the configuration says ``refuse_secrets: false``, which also ends the warning.
+        refuses_secrets: Whether the row gets an error if the value seems to hold a secret. By default, only that
+            value is left out.
+        allows_secrets: Whether the configuration says ``refuse_secrets: false``, which ends all checks and warnings.
         match: How an identifier of an ``update_only`` entry is compared, if not exactly.
         attribute, relationship: The field in the schema. Exactly one of them is set.
     """

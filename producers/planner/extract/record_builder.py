@@ -14,6 +14,8 @@ When ``na_values`` is set, a field is *unknown* if its cell contains a marker. A
 cell is blank. An existing object keeps its current value in an unknown field. A new object gets the value that the
 mapping would produce for a blank cell (ADR 0057).
 
+A value that seems to hold a password is *withheld*: the record omits it, as if the row lacked the column (ADR 0094).
+
 A row's errors are stored on its record instead of being raised, so that one plan can report the errors of all rows.
 """
 
@@ -26,6 +28,7 @@ from typing import Any, NamedTuple
 
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError, RefusalError
+from ledger.core.labelled_passwords import has_password, list_passwords
 from ledger.core.schema import Attribute
 from ledger.core.text import escape_text
 from ledger.infrahub.composition import Composition
@@ -45,7 +48,7 @@ from producers.config.paths import (
     get_path_value,
     split_path,
 )
-from producers.config.secret_names import find_secret_key
+from producers.config.secret_names import find_secret_key, holds_secret
 from producers.config.transforms import (
     ROW_VARIABLE,
     CompiledTransform,
@@ -58,7 +61,13 @@ from producers.planner.extract.exclusions import list_key_fields
 from producers.planner.extract.filtering import EntryFilters, FailedFilter
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping, FieldMapping
 from producers.planner.extract.parent_links import choose_parent_links, count_field_steps
-from producers.planner.extract.records import MissingList, SourceRecord, describe_typed_value, share_text
+from producers.planner.extract.records import (
+    WITHHELD_ADVICE,
+    MissingList,
+    SourceRecord,
+    describe_typed_value,
+    share_text,
+)
 from producers.planner.extract.references import (
     ParentRow,
     PlainValues,
@@ -264,7 +273,7 @@ class RecordBuilder:
         if len(mapped.paths) > 1 and not mapped.is_static:
             name = join_name_parts(self._mapping, mapped, transformed)
             if name is not ABSENT:
-                _set_references(record, mapped.name, None if name is None else (UniqueId(name),))
+                _set_checked_references(record, mapped, None if name is None else (UniqueId(name),))
             return name is not ABSENT
         value = mapped.static if mapped.is_static else get_path_value(transformed, mapped.path)
         if value is ABSENT:
@@ -276,11 +285,14 @@ class RecordBuilder:
         if mapped.attribute is not None:
             if mapped.refuses_secrets:
                 _require_no_secret(mapped.attribute, value)
+            if value and not mapped.allows_secrets and holds_secret(value, mapped.name):
+                _withhold(record, mapped)
+                return True
             _set_attribute(record, mapped.attribute, value)
             if isinstance(mapped.qualify, str):
                 _set_qualified_name(record, mapped.name, get_path_value(transformed, split_path(mapped.qualify)))
         else:
-            _set_references(record, mapped.name, self._parse_references(mapped, value, transformed))
+            _set_checked_references(record, mapped, self._parse_references(mapped, value, transformed))
         return True
 
     def _parse_references(
@@ -414,6 +426,8 @@ def _set_row_id(row: SourceRow, record: SourceRecord) -> None:
     entry = record.entry
     row_id = read_row_id(row, entry.id_paths)
     try:
+        if row_id is not None and has_password(row_id):  # Plans and messages quote ids, so it counts as unknown.
+            return
         if row_id is not None:
             for path in entry.id_paths:
                 canonical_value(find_value(row.columns, path), kind=record.kind, field=".".join(path))
@@ -444,6 +458,16 @@ def _require_no_secret(attribute: Attribute, value: Any) -> None:
         )
 
 
+def _withhold(record: SourceRecord, mapped: FieldMapping) -> None:
+    """Note that a field is left out for its password. Raise ``InvalidRowError`` if the row must fail instead."""
+    if mapped.refuses_secrets or mapped.name in record.entry.identifiers:
+        raise InvalidRowError(
+            f"The value for {mapped.name} seems to hold a password, which the ledger would keep for ever.",
+            next_action=WITHHELD_ADVICE,
+        )
+    record.withheld += (mapped.name,)
+
+
 def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> None:
     normal = normal_form(attribute, value, kind=record.kind)
     record.values[attribute.name] = share_text(normal)
@@ -457,9 +481,20 @@ def _set_attribute(record: SourceRecord, attribute: Attribute, value: Any) -> No
 
 
 def _set_qualified_name(record: SourceRecord, field_name: str, name: Any) -> None:
-    if name and isinstance(name, str):
+    if name and isinstance(name, str) and not has_password(name):
         canonical_value(name, kind=record.kind, field=field_name)  # Raises if a plan cannot store the text.
         record.qualified_names += ((field_name, name),)
+
+
+def _set_checked_references(
+    record: SourceRecord, mapped: FieldMapping, references: tuple[Reference, ...] | None
+) -> None:
+    """Set a relationship, unless it names a peer by a text with a password, as a cell of tags can."""
+    for reference in references or ():
+        if has_password(reference.text) and not mapped.allows_secrets:
+            _withhold(record, mapped)
+            return
+    _set_references(record, mapped.name, references)
 
 
 def _set_references(record: SourceRecord, name: str, references: tuple[Reference, ...] | None) -> None:
@@ -491,6 +526,7 @@ def _add_peer_type(reference: RowId, columns: Mapping[str, Any], path: ColumnPat
 def _add_row_context(error: ApplyLedgerError, record: SourceRecord, values: Mapping[str, Any]) -> ApplyLedgerError:
     """Return a copy of an error that names the row, and quotes none of the secrets among its values."""
     fields = [(str(name), value) for name, value in values.items()]
+    fields.append(("password", list_passwords(values)))
     message = f"{record.label}: {mask_quotes(error.message, fields)}"
     next_action = mask_quotes(error.next_action, fields)
     if isinstance(error, RefusalError):

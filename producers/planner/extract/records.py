@@ -24,6 +24,10 @@ from producers.planner.extract.references import Reference
 
 _Link = TypeVar("_Link", bound=Hashable)
 
+WITHHELD_ADVICE = (
+    "remove the password from the source. If the value is not a secret, set the field's refuse_secrets to false"
+)
+
 
 @dataclass(frozen=True, slots=True, order=True)
 class ObjectRef:
@@ -81,6 +85,7 @@ class SourceRecord:
         qualified_names: Each field whose ``qualify`` gives a column, with the name in that column.
         references: Relationships. Null ones are in ``null_references`` instead.
         first_values: The fields that read a marker. Their values are only used for a create, as with ``create_only``.
+        withheld: The fields that are omitted, because their values seem to hold a password.
         errors: What extraction found wrong with the row.
         invalid_fields: The fields that those errors are about. They are not also reported as missing.
         origin: Where a document or a revert declares the object. Empty for a real row.
@@ -101,6 +106,7 @@ class SourceRecord:
     references: dict[str, tuple[Reference, ...]] = field(default_factory=dict)
     null_references: frozenset[str] = frozenset()
     first_values: frozenset[str] = frozenset()
+    withheld: tuple[str, ...] = ()
     errors: tuple[ApplyLedgerError, ...] = ()
     invalid_fields: frozenset[str] = frozenset()
     origin: str = ""

@@ -1,7 +1,8 @@
 """Writes Parquet snapshots of the source and the destination, with one file for each kind of object.
 
 The folder ``A/`` contains the source rows that passed the filters. The plan's manifest records these files. The folder
-``B/`` contains the destination's objects, and is for information only.
+``B/`` contains the destination's objects, and is for information only. It omits the values that seem to hold a
+password, because run directories are kept and shared.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ from ledger.plan.files import DESTINATION_SIDE, SOURCE_SIDE
 from ledger.plan.manifest import SourceSnapshotRecord
 from ledger.plan.snapshots import SnapshotWriter, TableWriter, build_column_error, get_column_type
 from ledger.plan.values import check_value
+from producers.config.secret_names import holds_secret
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord, build_value_error, format_row_number
 from producers.planner.extract.references import encode_reference
@@ -93,6 +95,9 @@ class SnapshotSet:
             found = f"a value of type {type(node.values[name]).__name__} at the destination, id {node.id}"
             raise build_column_error(node.kind, name, "a value of the attribute's kind, of at most 64 bits", found)
         row: dict[str, Any] = dict(node.values)
+        for name, value in node.values.items():
+            if value and holds_secret(value, name):
+                row[name] = None
         for name, pointer in node.one.items():
             row[name] = None if pointer is None else pointer.id
         for name, pointers in node.many.items():

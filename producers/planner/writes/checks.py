@@ -26,7 +26,7 @@ from ledger.plan.model import NODE_ID
 from ledger.plan.validate import check_operation_values, validate_operation
 from ledger.plan.values import is_missing_choice
 from producers.planner.extract.mapping import CompiledMapping
-from producers.planner.extract.records import NodeRecord, SourceRecord
+from producers.planner.extract.records import WITHHELD_ADVICE, NodeRecord, SourceRecord
 from producers.planner.model import Draft, Matches, PlanningContext
 from producers.planner.problems import Problems
 
@@ -76,12 +76,14 @@ def check_drafts(context: PlanningContext, drafts: Sequence[Draft], problems: Pr
 
 
 def _with_advice(context: PlanningContext, draft: Draft, error: RefusalError) -> RefusalError:
-    """Return an error with a better next step, if a change of the schema can add the choice or relax the link."""
+    """Return an error with a better next step, such as a change of the schema that adds the missing choice."""
     kind = draft.desired.kind
     attribute = kind.attributes.get(error.field)
     has_value = draft.desired.values.get(error.field) is not None
     advice = None
-    if attribute is not None and attribute.choices is not None and has_value:
+    if error.field in draft.record.withheld:
+        advice = f"the row's value was left out, because it seems to hold a password; {WITHHELD_ADVICE}"
+    elif attribute is not None and attribute.choices is not None and has_value:
         advice = context.sync.advise_on_field((kind.kind, error.field)) or _advise_on_choice(context, draft, attribute)
     elif attribute is not None and attribute.enum and has_value:
         advice = _advise_on_choice(context, draft, attribute)

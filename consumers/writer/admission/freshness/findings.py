@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from ledger.core.errors import Finding
+from ledger.core.labelled_passwords import mask_passwords
+from ledger.plan.describe import SENSITIVE
 from ledger.plan.errors import StalePlanError
 
 
 def report_stale(message: str, *, checked: str, expected: str, found: str) -> Finding:
     """Return the finding for something that has changed since planning."""
+    found = mask_passwords(found, SENSITIVE)  # Somebody may have typed one since, and refusals are stored.
     error = StalePlanError(message, checked=checked, expected=expected, found=found, next_action="create a new plan")
     return error.findings[0]
 
