@@ -25,7 +25,8 @@ def is_typed_secret(context: PlanningContext, kind: str, node_id: str, name: str
     state = context.claims.get(node_id)
     if state is None:
         return True
-    known_values = [claim.values.get(name) for claim in state.claims.values()]
+    claims = [*state.claims.values(), *state.dropped_rows.values(), *state.released.values()]
+    known_values = [claim.values.get(name) for claim in claims]
     known_values.append(state.get_baseline().values.get(name))
     return value not in known_values
 
