@@ -75,7 +75,7 @@ def test_title_does_not_claim_to_override_a_whole_rejection() -> None:
     hold = Hold(cause="approval_rule", reason="it deletes a cable that grace chose to keep", kept_by="grace")
     labels = label_request(PlannedChanges(delete=2), [hold])
     assert labels.title == "Delete 2 objects (includes objects that grace kept)"
-    assert labels.approve == "delete 2 objects, including those that grace kept"
+    assert labels.approve == "delete 2 objects, including some that grace kept"
 
 
 def test_delete_that_a_manual_edit_holds_is_rejected_by_keeping_the_object() -> None:

@@ -23,8 +23,7 @@ async def read_fates(user: Visitor, path: str) -> dict[str, str]:
     table = (await user.get(path)).text.partition("starting with deletes")[2].partition("</table>")[0]
     for row in table.partition("<tbody>")[2].split("<tr>")[1:]:
         [name, *_] = re.findall(r'<bdi class="name">(.*?)</bdi>', row)
-        [label, *_] = re.findall(r'<span class="chip [^>]*>(.*?)</span>', row)
-        fates[name] = label
+        fates[name] = ", ".join(re.findall(r'<span class="chip [^>]*>(.*?)</span>', row))
     return fates
 
 
@@ -73,6 +72,7 @@ async def test_request_and_remainder_link_to_the_follow_up(net: Network, approve
     path, remainder = await keep_sw1(net, approver)
     follow_up = await request_follow_up(net)
     assert follow_up != remainder
+    assert (await read_fates(approver, path))[CABLE_MARKUP] == "kept, asked about again"
     for page in (path, remainder):
         assert f'follow-up request <a href="{follow_up}"' in (await approver.get(page)).text
 
@@ -87,7 +87,7 @@ async def test_nothing_is_shown_as_kept_after_the_rejection_is_lifted(net: Netwo
     await decide(net, approver, path, "reject")
     assert await read_fates(approver, path) == {"spare": "kept"}
     await decide(net, approver, path, "lift")
-    assert await read_fates(approver, path) == {"spare": "left out"}
+    assert await read_fates(approver, path) == {"spare": "not deleted"}
 
 
 async def test_approval_deletes_nothing_while_a_hidden_group_is_ticked(net: Network, approver: Visitor) -> None:

@@ -35,12 +35,15 @@ async def add_fates(ledger: Ledger, run: Run, changes: Sequence[ObjectChange]) -
         if change.target is None:
             continue
         change.rejected = change.target in rejected
+        later_fate = elsewhere.get(change.target, Fate("left_out"))
+        # A follow-up request can include a kept cable, which stays kept until somebody accepts that request.
+        is_asked_again = later_fate.name == "asked_again"
         if change.node_id in deleted:
             change.fate = Fate("deleted")
-        elif change.rejected:
+        elif change.rejected and not is_asked_again:
             change.fate = Fate("rejected")
         else:
-            change.fate = elsewhere.get(change.target, Fate("left_out"))
+            change.fate = later_fate
 
 
 async def find_follow_ups(ledger: Ledger, binding_id: int, approval: Approval) -> list[str]:

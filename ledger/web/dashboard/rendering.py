@@ -264,8 +264,9 @@ STATES: Mapping[str, State] = {
     # The changes of a rejected request
     "object_kept": State("good", "kept", "The object stays in Infrahub, because a person rejected its delete"),
     "deleted": State("bad", "deleted", "A later run has deleted the object"),
-    "asked_again": State("warn", "asked about again", "The rejection did not decide about this change"),
+    "asked_again": State("warn", "asked about again", "A follow-up request decides about this change"),
     "accepted": State("busy", "accepted", "A person accepted the change, but its run has not finished"),
+    "not_deleted": State("quiet", "not deleted", "The delete is neither rejected nor waiting"),
     "left_out": State("quiet", "left out", "The change is neither rejected nor waiting"),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. The object stays in Infrahub."),
