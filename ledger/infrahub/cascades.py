@@ -26,6 +26,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache
 from typing import Any, NamedTuple
 
+from ledger.core.labelled_passwords import list_passwords
 from ledger.core.schema import PROFILES_FIELD, DestinationSchema, Kind, Relationship
 from ledger.infrahub.nodes import (
     READ_BATCH_SIZE,
@@ -39,7 +40,7 @@ from ledger.infrahub.nodes import (
     iter_batches,
 )
 from ledger.plan.derived import GENERATOR_INSTANCE, OBJECT_FIELD, find_derived
-from ledger.plan.describe import format_object, looks_secret
+from ledger.plan.describe import format_object, list_nested_secrets, looks_secret
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.values import is_blank, normal_form
 
@@ -273,13 +274,14 @@ def _collect_links(node: ObservedObject) -> dict[str, dict[str, str]]:
 def find_omissible_secrets(schema: DestinationSchema, item: RemovedObject) -> set[str]:
     """Return the attributes whose values may be omitted from a planned delete, like passwords (ADR 0094).
 
-    These attributes are named like secrets. They are optional and not part of a key, so a revert can recreate the
-    object without them.
+    These attributes are named like secrets, or have such a key or a labelled password in their values. They are
+    optional and not part of a key, so a revert can recreate the object without them.
     """
     names = set()
     for name, value in item.values.items():
         could_be_password = not is_blank(value) and not isinstance(value, bool)
-        if could_be_password and looks_secret(name, value) and not _is_needed(schema, item, name):
+        has_secret = looks_secret(name, value) or list_nested_secrets(value) or list_passwords(value)
+        if could_be_password and has_secret and not _is_needed(schema, item, name):
             names.add(name)
     return names
 

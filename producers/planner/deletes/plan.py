@@ -26,12 +26,14 @@ from ledger.core.text import format_sources, join_examples
 from ledger.infrahub.cascades import DeleteGraph, Link, find_omissible_secrets
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import canonical_operation_id, identity_bytes
+from ledger.plan.describe import looks_secret
 from ledger.plan.ids import NodeId
 from ledger.plan.model import NODE_ID, PlannedOperation, RemovedObject
 from producers.planner.deletes.containment import find_parts
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Dependency, Draft, PlanningContext
 from producers.planner.problems import RootCause, get_blocked_delete_cause
+from producers.planner.typed_secrets import is_typed_secret
 from producers.planner.writes.links import is_required_by_peer
 from producers.planner.writes.operations import list_operation_dependencies
 
@@ -192,11 +194,13 @@ def _omit_unmapped_secrets(context: PlanningContext, item: RemovedObject) -> Rem
     names = find_omissible_secrets(context.schema, item)
     if not names:
         return item
-    names.difference_update(context.mapping.select_fields(item.kind).attributes)
+    typed = {name for name in names if is_typed_secret(context, item.kind, item.id, name, item.values[name])}
+    named = {name for name in names if looks_secret(name, item.values[name])}
+    named.difference_update(context.mapping.select_fields(item.kind).attributes)
     if ownership := context.claims.get(item.id):  # A revert must restore what any source supplies.
         for claim in ownership.claims.values():
-            names.difference_update(claim.values)
-    return item.omit_values(names)
+            named.difference_update(claim.values)
+    return item.omit_values(typed | named)
 
 
 def _name_objects(objects: Collection[RemovedObject], destination: DestinationSide) -> dict[str, RemovedObject]:

@@ -60,6 +60,7 @@ from producers.planner.model import (
 )
 from producers.planner.ownership.edits import Edit, EditFinder, PeerChange
 from producers.planner.ownership.kept_edits import KeptEdits
+from producers.planner.typed_secrets import is_typed_secret
 
 _HOLD = Hold(cause="manual_edit", reason="it would overwrite manual edits in Infrahub")
 
@@ -285,6 +286,8 @@ class DriftJudge:
         field = row.record.entry.get_field(name)
         if field.create_only or self._kept.has_value(node, name, wanted):
             return Verdict.KEEP
+        if self._context.is_sync and is_typed_secret(self._context, node.kind, node.id, name, node.values.get(name)):
+            return Verdict.KEEP  # Even a request to overwrite it would store it for ever.
         edit = self._edits.find_value_edit(node, name, wanted)
         others = self._list_binding_policies([(PeerPointer(node.kind, node.id), name)])
         policy = field.on_drift or _get_policy(self._context)

@@ -40,6 +40,7 @@ from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.tiers import Edge, assign_tiers
 from producers.planner.ownership.drift import UndoneEdits
 from producers.planner.problems import Problems
+from producers.planner.typed_secrets import is_typed_secret
 from producers.planner.writes.diff import Diff, is_ignored
 
 SOURCE_ID = "_source_id"
@@ -311,9 +312,13 @@ class _LineBuilder:
     # Nodes without a row
 
     def cover_recorded_delete(self, node: NodeRecord, operation: PlannedOperation) -> CoverageLine:
-        """Return the line of a recorded delete, with the node's current values."""
+        """Return the line of a recorded delete, with the node's current values, except for typed passwords."""
         mapped = self._context.mapping.kinds[node.kind]
-        observed = self._context.destination.describe_fields(node, mapped.fields)
+        names = []
+        for name in mapped.fields:
+            if not is_typed_secret(self._context, node.kind, node.id, name, node.values.get(name)):
+                names.append(name)
+        observed = self._context.destination.describe_fields(node, names)
         line = self._build_line(
             mapped.entries[0],
             identity=operation.identity,
