@@ -11,39 +11,90 @@ from ledger import Application
 from tests.fuzz.small_world.invariants import Invariant
 from tests.fuzz.small_world.search import Result, Search, repeat_history
 from tests.fuzz.small_world.states import parse_steps
-from tests.fuzz.small_world.world import Rules, open_world
+from tests.fuzz.small_world.variants import (
+    MASS_DELETE,
+    MAX_DELETES,
+    MORE_THAN,
+    ONLY_MASS_DELETE,
+    PRUNE_AFTER,
+    README,
+    VARIANTS,
+    Variant,
+)
+from tests.fuzz.small_world.world import open_world
 
 pytestmark = pytest.mark.slow
 
+_SWITCH_REMOVALS = 7
+_REQUESTS = {
+    # Any switches, the address, the cable, and the port that no row refers to.
+    README: _SWITCH_REMOVALS + 3,
+    MASS_DELETE: _SWITCH_REMOVALS + 3,
+    # The same without the cable.
+    MAX_DELETES: _SWITCH_REMOVALS + 2,
+    # sw1, or several switches.
+    MORE_THAN: 5,
+    # Any switches that include sw1, and the address.
+    ONLY_MASS_DELETE: 5,
+    # Those five releases, before and after the grace period, and the deletes of sw2, sw3, both, and the spare port.
+    PRUNE_AFTER: 2 * 5 + 4,
+}
+"""How many requests the first removals lead to."""
 
-async def _search(folder: Path, rules: Rules, further_steps: int) -> Result:
-    async with open_world(folder, rules) as world:
-        result = await Search(world, rules, further_steps=further_steps).run()
+
+async def _search(folder: Path, variant: Variant, further_steps: int) -> Result:
+    async with open_world(folder, variant) as world:
+        result = await Search(world, further_steps=further_steps).run()
     print(result)
     assert not result.failures, "\n".join(map(str, result.failures))
     return result
 
 
-# The README's rules hold the removal of any switches (7), of the address, and of the port that no row refers to.
-# more_than holds only the removal of sw1, or of several switches.
+async def _check_history(folder: Path, variant: Variant, history: str) -> None:
+    async with open_world(folder, variant) as world:
+        failure = await repeat_history(world, parse_steps(history))
+    assert failure is None, str(failure)
+
+
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize(("rules", "requests"), [(Rules.README, 9), (Rules.MORE_THAN, 5)], ids=["readme", "more_than"])
+@pytest.mark.parametrize("variant", VARIANTS.values(), ids=VARIANTS)
 async def test_every_decision_about_every_removal_keeps_exactly_what_the_person_chose(
-    tmp_path: Path, rules: Rules, requests: int
+    tmp_path: Path, variant: Variant
 ) -> None:
-    result = await _search(tmp_path, rules, further_steps=0)
-    assert result.steps["approve"] == result.steps["reject"] == requests
-    assert result.steps["keep"] > requests
+    result = await _search(tmp_path, variant, further_steps=0)
+    assert result.steps["approve"] == _REQUESTS[variant]
+    assert result.steps["reject"] == _REQUESTS[variant]
+    assert result.steps["keep"] > _REQUESTS[variant]
+    assert result.steps["edit"] > 0
 
 
 @pytest.mark.weekly
-@pytest.mark.timeout(2400)
-@pytest.mark.parametrize("rules", [Rules.README, Rules.MAX_DELETES], ids=["readme", "max_deletes"])
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("variant", VARIANTS.values(), ids=VARIANTS)
 async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_end(
-    tmp_path: Path, rules: Rules
+    tmp_path: Path, variant: Variant
 ) -> None:
-    result = await _search(tmp_path, rules, further_steps=1)
-    assert result.steps.keys() >= {"restore", "repatch", "label", "lift"}
+    result = await _search(tmp_path, variant, further_steps=1)
+    assert result.steps.keys() >= {"restore", "repatch", "label", "edit", "lift"}
+
+
+@pytest.mark.parametrize(
+    ("variant", "history"),
+    [
+        pytest.param(README, "remove sw1; reject; edit sw2:eth0", id="port of a kept cable"),
+        pytest.param(README, "remove sw1; edit sw2:eth0; reject; lift; approve", id="port of a waiting cable"),
+        pytest.param(README, "mistype; remove sw1", id="request beside a cable that stays"),
+        pytest.param(ONLY_MASS_DELETE, "mistype; remove sw2", id="pass beside a cable that stays"),
+        pytest.param(ONLY_MASS_DELETE, "remove sw1; reject; remove sw2; approve", id="override without a token"),
+        pytest.param(MORE_THAN, "remove sw1; reject; remove sw2; approve", id="override of an approver"),
+        pytest.param(PRUNE_AFTER, "remove sw1; approve; wait; reject; remove sw2; wait; approve", id="late override"),
+        pytest.param(PRUNE_AFTER, "remove sw1 sw2 sw3; reject; wait; lift; approve; wait; approve", id="late release"),
+    ],
+)
+async def test_change_beside_an_object_that_stays_gets_the_decision_that_it_needs(
+    tmp_path: Path, variant: Variant, history: str
+) -> None:
+    await _check_history(tmp_path, variant, history)
 
 
 @pytest.mark.parametrize(
@@ -64,9 +115,7 @@ async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_e
     ],
 )
 async def test_longer_history_keeps_its_objects_and_comes_back_in_sync(tmp_path: Path, history: str) -> None:
-    async with open_world(tmp_path, Rules.README) as world:
-        failure = await repeat_history(world, Rules.README, parse_steps(history))
-    assert failure is None, str(failure)
+    await _check_history(tmp_path, README, history)
 
 
 async def test_history_fails_with_its_command_if_a_rejection_keeps_more_than_it_names(tmp_path: Path) -> None:
@@ -75,9 +124,9 @@ async def test_history_fails_with_its_command_if_a_rejection_keeps_more_than_it_
     async def reject_everything(app: Application, run_id: str, **options: object) -> object:
         return await reject(app, run_id, **{**options, "only": ()})  # type: ignore[arg-type]
 
-    async with open_world(tmp_path, Rules.README) as world:
+    async with open_world(tmp_path, README) as world:
         with mock.patch.object(Application, "reject", reject_everything):
-            failure = await repeat_history(world, Rules.README, parse_steps("remove sw1 sw2; keep sw1"))
+            failure = await repeat_history(world, parse_steps("remove sw1 sw2; keep sw1"))
     assert failure is not None
     assert failure.invariant is Invariant.KEEPS_ONLY_THE_CHOSEN
     assert str(failure).endswith('make small-world RULES=readme STEPS="remove sw1 sw2; keep sw1"')

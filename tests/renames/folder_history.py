@@ -261,7 +261,6 @@ class FolderHistory:
         self.situations: Counter[str] = Counter()
         self.replaced_ids: set[str] = set()  # Without pruning, these stay in Infrahub beside their successors.
         self.rejected_names: set[str] = set()
-        self.flagged_ids: set[str] = set()  # ``kept`` protects these, but a flagged request's rejection keeps nothing.
         self.rejected_ports: set[tuple[str, str]] = set()  # The switch and the name of each rejected create.
 
         config = yaml.safe_load(mapping)
@@ -462,8 +461,7 @@ class FolderHistory:
         deleted = {stored.node_id for stored in before.values()} - self._nodes.keys()
         assert deleted <= shown_deletes, "An approval has deleted an object that its review did not list."
         if deleted & self.kept.protected:
-            kept = self.kept.protected - self.flagged_ids
-            assert deleted - kept, "A request has asked again about nothing but kept objects."
+            assert deleted - self.kept.protected, "A request has asked again about nothing but kept objects."
             self.situations["approved delete of a kept object"] += 1
         for switch in renamed:
             assert after[switch.key].fields["name"] == switch.name, "An approved rename was not made."
@@ -494,8 +492,6 @@ class FolderHistory:
             still_waiting = await self._read_device_actions(approval.remainder)
             renamed = [switch for switch in renamed if switch.name not in still_waiting]
         kept = self.kept.note_rejection(run.run_id, deletes, self._read_links(), only=only, remainder=remainder)
-        if only and approval.causes & {"mass_delete", "source_changed"}:
-            self.flagged_ids.update(kept)
         assert kept.isdisjoint(remainder), "The delete of an object that was kept by name still waits."
         self.rejected_names.update(switch.name for switch in renamed)
         await self.sync()

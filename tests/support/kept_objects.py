@@ -2,8 +2,9 @@
 
 The record follows the documented rules, and knows only the rows, the links in Infrahub, and what each review listed:
 
-* A rejection keeps what its request listed. With ``--only X``, it keeps only X, its parts and what it refers to.
-* Any other delete that leaves the request is *undecided*. It is asked about again, and still needs an approver.
+* A rejection keeps what its request listed, whatever flagged the request. With ``--only X``, it keeps only X, its
+  parts and what it refers to.
+* Any other delete that leaves the request is *undecided*. It is asked about again, and still needs a decision.
 * An object stays kept or undecided until it returns to the source, it is deleted, or the rejection is lifted.
 * What Infrahub deletes with an object is kept or undecided only until that object returns.
 
@@ -64,7 +65,7 @@ class KeptObjects:
 
     @property
     def undecided(self) -> Set[str]:
-        """The objects whose deletes have left a request without being kept. Only an approval may delete one."""
+        """The objects whose deletes have left a request without being kept. Only a decision may delete one."""
         return {entry.node_id for entry in self.entries if not entry.is_kept and not entry.may_have_ended}
 
     def note_rejection(

@@ -9,9 +9,10 @@ number of further steps of any kind::
 After each step, the real planner and writer sync a sandbox Infrahub until a pass changes nothing.
 
 * ``sheets`` has the rows of the three switches, and the edits that people make to them.
+* ``variants`` has the approval rules and the other settings under which the search runs.
 * ``states`` has what a step can change, and lists the steps that are possible in a state.
 * ``world`` runs the product, and saves and restores it.
-* ``invariants`` has what must hold.
+* ``invariants`` has what must hold, and ``decisions`` the part of it that says who must decide about a delete.
 * ``walk`` takes a step, and checks the invariants.
 * ``search`` is ``make small-world``. It explores all histories, or repeats one.
 """

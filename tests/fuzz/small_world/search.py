@@ -31,16 +31,18 @@ import structlog
 from ledger.cli.main import GC_THRESHOLDS
 from tests.fuzz.small_world.invariants import Invariant, ViolationError
 from tests.fuzz.small_world.states import (
+    WAIT,
     State,
     Step,
     format_steps,
     list_all_steps,
-    list_decisions,
+    list_answers,
     list_removals,
     parse_steps,
 )
+from tests.fuzz.small_world.variants import README, VARIANTS, Variant
 from tests.fuzz.small_world.walk import Walk
-from tests.fuzz.small_world.world import Rules, Snapshot, World, open_world
+from tests.fuzz.small_world.world import Snapshot, World, open_world
 from tests.support.fixtures import remember_slow_results, use_memory_for_temporary_files
 from tests.support.servers.sessions import lend_sessions
 
@@ -61,10 +63,10 @@ class Failure(NamedTuple):
     invariant: Invariant
     detail: str
     history: Sequence[Step]
-    rules: Rules
+    variant: Variant
 
     def __str__(self) -> str:
-        command = f'make small-world RULES={self.rules.name.lower()} STEPS="{format_steps(self.history)}"'
+        command = f'make small-world RULES={self.variant.name} STEPS="{format_steps(self.history)}"'
         return f"{self.detail}\n  This breaks: {self.invariant.value}\n  {command}"
 
 
@@ -106,20 +108,19 @@ class Search:
     def __init__(
         self,
         world: World,
-        rules: Rules,
         *,
         further_steps: int,
         part: Part = _WHOLE,
         log: Callable[[str], None] = lambda _: None,
     ) -> None:
-        self._world, self._rules, self._part, self._log = world, rules, part, log
-        self._walk = Walk(world, rules)
-        self._stages = [list_removals, list_decisions, *[list_all_steps] * further_steps]
+        self._world, self._part, self._log = world, part, log
+        self._walk = Walk(world)
+        self._stages = [list_removals, list_answers, *[list_all_steps] * further_steps]
         self._result = Result()
         self._queue: deque[_Branch] = deque()
         self._checked: set[Hashable] = set()  # The keys of the states that were reached.
-        self._expanded: set[Hashable] = set()  # Those of them from which every kind of step is taken.
-        self._first_decisions = 0
+        self._branch_depths: dict[Hashable, int] = {}  # The length of the shortest history to each branch.
+        self._first_answers = 0
 
     async def run(self, seconds: float = math.inf) -> Result:
         """Explore until no state is left, or until the time is over."""
@@ -137,15 +138,24 @@ class Search:
         return self._result
 
     def _list_steps(self, branch: _Branch) -> list[Step]:
-        list_steps = self._stages[len(branch.history)]
-        if list_steps is not list_decisions:
-            return list_steps(branch.state)
+        depth = _count_steps(branch.history)
+        steps = self._stages[depth](branch.state) if depth < len(self._stages) else []
+        if depth == 1:
+            steps = self._select_own_share(steps)
+        if self._can_wait(branch.state, branch.history):
+            steps.append(WAIT)
+        return steps
+
+    def _select_own_share(self, answers: Sequence[Step]) -> list[Step]:
         own_steps = []
-        for step in list_decisions(branch.state):
-            if self._first_decisions % self._part.total == self._part.number - 1:
+        for step in answers:
+            if self._first_answers % self._part.total == self._part.number - 1:
                 own_steps.append(step)
-            self._first_decisions += 1
+            self._first_answers += 1
         return own_steps
+
+    def _can_wait(self, state: State, history: Sequence[Step]) -> bool:
+        return self._world.variant.has_grace_period and bool(state.leaving - state.due) and history[-1] != WAIT
 
     async def _follow(self, branch: _Branch, step: Step) -> None:
         history = (*branch.history, step)
@@ -153,24 +163,33 @@ class Search:
         try:
             state = await self._walk.take(branch.state, step)
             key = state.build_key()
-            if self._needs_branch(key, len(history)):
+            if self._needs_branch(state, history):
                 self._queue.append(_Branch(state, history, await self._world.save()))
             if key not in self._checked:
                 self._checked.add(key)
-                self._result.states[len(history)] += 1
+                self._result.states[_count_steps(history)] += 1
                 await _check_continuations(self._world, self._walk, state, step)
         except ViolationError as error:
-            failure = Failure(error.invariant, str(error), history, self._rules)
+            failure = Failure(error.invariant, str(error), history, self._world.variant)
             self._result.failures.append(failure)
             self._log(str(failure))
 
-    def _needs_branch(self, key: Hashable, length: int) -> bool:
-        if length == len(self._stages) or key in self._expanded:
+    def _needs_branch(self, state: State, history: Sequence[Step]) -> bool:
+        """Return whether a history has steps left that no earlier history to the same state has."""
+        depth = _count_steps(history)
+        if depth == len(self._stages) and not self._can_wait(state, history):
             return False
-        # After the first removal, only decisions follow. A longer history that returns to such a state takes all steps.
-        if self._stages[length] is list_all_steps:
-            self._expanded.add(key)
+        # After the first removal, only answers follow. A longer history that returns to such a state takes all steps.
+        key = (state.build_key(), depth == 1)
+        if self._branch_depths.get(key, math.inf) <= depth:
+            return False
+        self._branch_depths[key] = depth
         return True
+
+
+def _count_steps(history: Sequence[Step]) -> int:
+    """Return the length of a history. Waiting does not count, so that the grace period can pass after every step."""
+    return sum(step != WAIT for step in history)
 
 
 async def _check_continuations(world: World, walk: Walk, state: State, last_step: Step) -> None:
@@ -183,17 +202,17 @@ async def _check_continuations(world: World, walk: Walk, state: State, last_step
 
 
 async def repeat_history(
-    world: World, rules: Rules, history: Sequence[Step], log: Callable[[str], None] = lambda _: None
+    world: World, history: Sequence[Step], log: Callable[[str], None] = lambda _: None
 ) -> Failure | None:
     """Take the steps of one history in a new world. Return the failure that the search would report, if any."""
-    walk = Walk(world, rules, log)
+    walk = Walk(world, log)
     state = await walk.start()
     try:
         for step in history:
             state = await walk.take(state, step)
         await _check_continuations(world, walk, state, history[-1])
     except ViolationError as error:
-        return Failure(error.invariant, str(error), history, rules)
+        return Failure(error.invariant, str(error), history, world.variant)
     return None
 
 
@@ -209,15 +228,14 @@ def _print(text: str) -> None:
 
 
 async def _run(folder: Path, arguments: argparse.Namespace) -> int:
-    rules = Rules[arguments.rules.upper()]
-    async with open_world(folder, rules) as world:
+    async with open_world(folder, VARIANTS[arguments.rules]) as world:
         structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.CRITICAL))
         gc.freeze()
         if arguments.steps:
-            failure = await repeat_history(world, rules, parse_steps(arguments.steps), _print)
+            failure = await repeat_history(world, parse_steps(arguments.steps), _print)
             _print(str(failure or "This history breaks no invariant."))
             return 1 if failure else 0
-        search = Search(world, rules, further_steps=arguments.further, part=arguments.part, log=_print)
+        search = Search(world, further_steps=arguments.further, part=arguments.part, log=_print)
         result = await search.run(60 * arguments.minutes)
     _print(f"{'Out of time' if result.left else 'Complete'} after {time.process_time():.0f} s of CPU: {result}")
     return 1 if result.failures else 0
@@ -226,7 +244,7 @@ async def _run(folder: Path, arguments: argparse.Namespace) -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(description="Check every short history of three switches.")
     parser.add_argument("--further", type=int, default=0, help="the number of steps after the first decision")
-    parser.add_argument("--rules", choices=[rules.name.lower() for rules in Rules], default="readme")
+    parser.add_argument("--rules", choices=VARIANTS, default=README.name)
     parser.add_argument("--part", type=_parse_part, default=_WHOLE, help="the share of this process, such as 1/2")
     parser.add_argument("--minutes", type=float, default=math.inf, help="stop after this time")
     parser.add_argument("--steps", help="repeat these steps instead")

@@ -6,6 +6,9 @@
 ``restore sw1``            Restore a switch in all sheets. ``restore sw1/ports`` restores one row.
 ``repatch C2``             Replace the cable with one that needs its port on sw1 (C2) or on sw2 (C3).
 ``label``                  Give the cable a label, which changes its key, and change its status in the same edit.
+``edit sw2:eth0``          Change the description of a port whose cable has left the sheets, but is still in Infrahub.
+``mistype``                Add a cable between two unknown switches. The search does not take this step.
+``wait``                   Let the grace period pass.
 ``approve``, ``reject``    Decide about the request. If two requests wait, ``approve 2`` decides about the second.
 ``keep sw1``               Run ``reject --only sw1``.
 ``lift``                   Lift the oldest rejection that is in force. ``lift 2`` lifts the next.
@@ -23,10 +26,14 @@ from itertools import combinations
 from typing import NamedTuple
 
 from tests.fuzz.small_world.sheets import (
+    CABLE_ENDS,
     FIRST_ROWS,
     LABELLED_CABLE,
+    MISTYPED_ROW,
     REPATCHED_CABLES,
     SWITCHES,
+    list_described,
+    list_gone,
     remove_rows,
     replace_cable,
     restore_rows,
@@ -40,6 +47,9 @@ class Step(NamedTuple):
 
     def __str__(self) -> str:
         return " ".join([self.action, *self.arguments])
+
+
+WAIT = Step("wait")
 
 
 def parse_steps(text: str) -> list[Step]:
@@ -61,17 +71,23 @@ class Request:
 
     Attributes:
         deletes: The objects that it deletes, including the cascades.
-        nameable: Those of them that do not just go with another, and that a rejection can therefore name.
+        releases: The objects whose grace period it starts.
+        nameable: The objects that a rejection can name, because they do not just go with another.
         writes: The action and the kind of each other change, such as ``create DcimCable``.
         causes: The causes of its holds.
+        is_flagged: Whether it is held as a mass delete, or because it exceeds ``max_deletes``.
+        needs_approver: Whether it needs an approver. Otherwise it needs a confirmation.
         names_keeper: Whether the reason for a hold names the person, which says that she has kept an object.
     """
 
     run_id: str = field(compare=False)
     deletes: tuple[str, ...]
+    releases: tuple[str, ...]
     nameable: tuple[str, ...]
     writes: tuple[str, ...]
     causes: tuple[str, ...]
+    is_flagged: bool
+    needs_approver: bool
     names_keeper: bool
 
     @property
@@ -83,7 +99,24 @@ class Request:
         return "update DcimCable" in self.writes
 
     def __str__(self) -> str:
-        return ", ".join([*(f"delete {name}" for name in self.deletes), *self.writes])
+        changes = [f"delete {name}" for name in self.deletes]
+        changes += [f"release {name}" for name in self.releases]
+        decision = "an approver" if self.needs_approver else "a confirmation"
+        return f"{', '.join([*changes, *self.writes])} (needs {decision}: {', '.join(self.causes)})"
+
+
+class Rejection(NamedTuple):
+    """What the history remembers about a rejection, besides the objects that it keeps.
+
+    Attributes:
+        needed_approver: Whether its request needed an approver.
+        doubts_source: Whether its request was flagged, and was rejected as a whole.
+        releases: The objects whose release it has rejected, and that have neither returned nor been deleted.
+    """
+
+    needed_approver: bool
+    doubts_source: bool
+    releases: frozenset[str]
 
 
 @dataclass(frozen=True)
@@ -92,10 +125,14 @@ class State:
 
     Attributes:
         rows: The names of the rows in the sheets.
+        edited_ports: The ports whose description the person has changed in the sheets.
+        due: The objects whose grace period has passed.
+        rejections: The history's own record of each rejection that nobody has lifted, by run id.
         kept: The history's own record, by the names of the objects. Copy it before changing it.
         rejected: The requests that the person has rejected, oldest first, while the ledger has their rejections.
         ids: The node id of each object in Infrahub, by its name.
         links: The links between those objects, by their names.
+        descriptions: The description of each port in Infrahub.
         status: The state of the sync, such as ``in_sync``.
         error: The error of the last pass, if it has failed.
         warnings: The warnings of the last pass.
@@ -104,15 +141,28 @@ class State:
     """
 
     rows: frozenset[str] = FIRST_ROWS
+    edited_ports: frozenset[str] = frozenset()
+    due: frozenset[str] = frozenset()
+    rejections: Mapping[str, Rejection] = field(default_factory=dict)
     kept: KeptObjects = field(default_factory=KeptObjects)
     rejected: Sequence[Request] = ()
     ids: Mapping[str, str] = field(default_factory=dict)
     links: Links = field(default_factory=dict)
+    descriptions: Mapping[str, str] = field(default_factory=dict)
     status: str = ""
     error: str | None = None
     warnings: Sequence[str] = ()
     requests: Sequence[Request] = ()
     rejected_changes: Mapping[str, Hashable] = field(default_factory=dict)
+
+    @property
+    def leaving(self) -> set[str]:
+        """The objects that are in Infrahub, although no row mentions them."""
+        return list_gone(self.rows) & self.ids.keys()
+
+    @property
+    def rejected_releases(self) -> set[str]:
+        return {name for rejection in self.rejections.values() for name in rejection.releases}
 
     def build_key(self) -> Hashable:
         """Return a value that is equal for two states if they differ only in their ids.
@@ -122,15 +172,22 @@ class State:
         by_run = defaultdict(set)
         for entry in self.kept.entries:
             by_run[entry.run_id].add(entry._replace(run_id=""))
+        with_releases = {run_id for run_id, rejection in self.rejections.items() if rejection.releases}
         rejections = set()
-        for run_id in by_run.keys() | self.rejected_changes.keys():
-            rejections.add((frozenset(by_run[run_id]), self.rejected_changes.get(run_id)))
+        for run_id in by_run.keys() | self.rejected_changes.keys() | with_releases:
+            rejections.add((frozenset(by_run[run_id]), self.rejections.get(run_id), self.rejected_changes.get(run_id)))
         objects = frozenset((name, frozenset(links.items())) for name, links in self.links.items())
-        return self.rows, objects, self.status, tuple(self.requests), frozenset(rejections)
+        return self.rows, self.edited_ports, self.due, objects, self.status, tuple(self.requests), frozenset(rejections)
 
     def __str__(self) -> str:
         lines = [self.status, *(f"waiting: {request}" for request in self.requests)]
-        for title, names in (("kept", self.kept.protected), ("undecided", self.kept.undecided)):
+        record = {
+            "kept": self.kept.protected,
+            "undecided": self.kept.undecided,
+            "release rejected": self.rejected_releases,
+            "due": self.due,
+        }
+        for title, names in record.items():
             if names:
                 lines.append(f"{title}: {', '.join(sorted(names))}")
         return "\n    ".join([*lines, *self.warnings])
@@ -147,6 +204,8 @@ def edit_rows(rows: frozenset[str], step: Step) -> frozenset[str]:
             return replace_cable(rows, step.arguments[0])
         case "label":
             return replace_cable(rows, LABELLED_CABLE)
+        case "mistype":
+            return rows | {MISTYPED_ROW}
     return rows
 
 
@@ -166,12 +225,26 @@ def list_decisions(state: State) -> list[Step]:
     return list(dict.fromkeys(steps))
 
 
+def list_port_edits(state: State) -> list[Step]:
+    """Return an edit of each port that has a row, although its cable has left the sheets."""
+    ports: set[str] = set()
+    for cable in state.leaving & CABLE_ENDS.keys():
+        ports |= state.links[cable]["connected_endpoints"]
+    editable = (ports & list_described(state.rows)) - state.edited_ports
+    return [Step("edit", (port,)) for port in sorted(editable)]
+
+
+def list_answers(state: State) -> list[Step]:
+    """Return the steps that follow the first removal. A port can be edited before anybody has decided."""
+    return [*list_decisions(state), *list_port_edits(state)]
+
+
 def list_all_steps(state: State) -> list[Step]:
     edits = [Step("restore", (name,)) for name in (*sorted(FIRST_ROWS), *SWITCHES)]
     edits += [Step("repatch", (cable,)) for cable in REPATCHED_CABLES]
     edits.append(Step("label"))
     lifts = [_build_decision("lift", index) for index in range(len(state.rejected))]
-    return [*_omit_repeated_edits(state, edits), *list_removals(state), *list_decisions(state), *lifts]
+    return [*_omit_repeated_edits(state, edits), *list_removals(state), *list_answers(state), *lifts]
 
 
 def select_request(requests: Sequence[Request], step: Step) -> Request:

@@ -14,7 +14,7 @@ class LedgerClock:
     """The ledger's clock as this process sees it. A release keeps the time that it showed at that moment."""
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        self._jumps: list[tuple[datetime, int]] = []
+        self.jumps: list[tuple[datetime, int]] = []
         read_time, read_releases = Ledger.read_time, OwnershipQueries.read_releases
 
         async def read_shifted_time(ledger: Ledger) -> datetime:
@@ -28,7 +28,7 @@ class LedgerClock:
         monkeypatch.setattr(OwnershipQueries, "read_releases", read_shifted_releases)
 
     def advance(self, *, days: int) -> None:
-        self._jumps.append((datetime.now(UTC), days))
+        self.jumps.append((datetime.now(UTC), days))
 
     def _shift(self, time: datetime) -> datetime:
-        return time + timedelta(days=sum(days for jumped_at, days in self._jumps if jumped_at <= time))
+        return time + timedelta(days=sum(days for jumped_at, days in self.jumps if jumped_at <= time))
