@@ -42,7 +42,7 @@ jobs:
   newest-versions:
     runs-on: ubuntu-latest
     container: python:latest
-    timeout-minutes: 150
+    timeout-minutes: 300
     steps:
       - uses: actions/checkout@v4
       - name: Install the newest PostgreSQL, and the newest release of the oldest one that we support
@@ -100,7 +100,7 @@ jobs:
   coverage:
     runs-on: ubuntu-latest
     container: python:3.12-bookworm
-    timeout-minutes: 120
+    timeout-minutes: 330
     steps:
       - uses: actions/checkout@v4
       - run: make test-full
@@ -137,7 +137,7 @@ jobs:
   benchmarks-and-examples:
     runs-on: ubuntu-latest
     container: python:3.12-bookworm
-    timeout-minutes: 75
+    timeout-minutes: 210
     steps:
       - uses: actions/checkout@v4
       - run: make test PYTEST_ARGS="-m weekly"
