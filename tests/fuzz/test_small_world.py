@@ -36,8 +36,9 @@ _REQUESTS = {
     MORE_THAN: 5,
     # Any switches that include sw1, and the address.
     ONLY_MASS_DELETE: 5,
-    # Those five releases, before and after the grace period, and the deletes of sw2, sw3, both, and the spare port.
-    PRUNE_AFTER: 2 * 5 + 4,
+    # Those five releases. When the grace period has passed, the four of switches again, and five deletes: sw2, sw3,
+    # both, the spare port, and sw3 beside the release of sw1's address.
+    PRUNE_AFTER: 5 + 4 + 5,
 }
 """How many requests the first removals lead to."""
 
