@@ -168,7 +168,8 @@ class Checks:
     def check_questions(self, review: Review, nodes: Nodes) -> None:
         """Check that a new request is about manual edits or entered values only where somebody has made an edit."""
         for node_id, node_ids in review.about_edits.items():
-            node, concerned = nodes[node_id], node_ids
+            node = nodes[node_id]
+            concerned = node_ids | self.manual_work.find_cables_plugged_into(node_ids)
             if node.kind == CABLE:  # It may need a port into which somebody has plugged another cable.
                 site = node.row_id // IDS_PER_SITE
                 concerned = {key for key, other in nodes.items() if other.row_id // IDS_PER_SITE == site}

@@ -57,6 +57,10 @@ class ManualWork:
     def note_lifted_rejections(self) -> None:
         self._kept_edits.clear()
 
+    def find_cables_plugged_into(self, port_ids: Set[str]) -> set[str]:
+        """Return the cables that a person has plugged into some ports. Such a link belongs to the port too."""
+        return {entry.node_id for entry in self.entered.present if entry.field == ENDS and entry.value in port_ids}
+
     def list_kept_values(self, rows: Rows, nodes: Nodes) -> set[Entry]:
         """Return the entries that people have made in mapped fields, and that take the place of nothing in a row."""
         kept = set()
