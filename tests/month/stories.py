@@ -450,7 +450,13 @@ async def run_epilogue(month: Month) -> None:
     for source in (DEVICE_SOURCES[0], MONITORING):
         await month.deliver(source)
         month.model.sources[source].former_on_drift = None
-    for story in (value_in_empty_field, row_meets_hand_made_device, cut_off_export, edit_beside_strict_mirror):
+    for story in (
+        value_in_empty_field,
+        row_meets_hand_made_device,
+        retired_device_with_typed_values,
+        cut_off_export,
+        edit_beside_strict_mirror,
+    ):
         month.log.append(f"Afterwards: {story.__name__}")
         await story(month)
 
@@ -468,6 +474,24 @@ async def row_meets_hand_made_device(month: Month) -> None:
     await month.deliver(scene.source)
     await month.review(scene.source)
     await month.deliver(scene.source)
+
+
+async def retired_device_with_typed_values(month: Month) -> None:
+    """Somebody gives a device an asset tag and a tag. A source without a grace period then retires it."""
+    source = next(name for name in DEVICE_SOURCES if not month.model.sources[name].has_grace_period)
+    scene = month.build_scene(source)
+    device = month.model.add_device(source, scene.pick_site())
+    month.note(Event(f"{device} is added"))
+    await month.deliver(source)
+    for field, value in ((ASSET_TAG, month.model.invent("manual")), (TAGS[-1], True)):
+        node = scene.find_synced_node(device)
+        assert node is not None
+        month.note(scene.edit(node, field, value))
+    month.model.remove(device)
+    month.note(Event(f"{device} is retired"))
+    await month.deliver(source)
+    await month.review(source)
+    await month.deliver(source)
 
 
 async def cut_off_export(month: Month) -> None:
