@@ -290,7 +290,7 @@ class InfrahubReader:
         """Return by node id the ids of the nodes that Infrahub names as the ``source`` of some attributes."""
         _require_fields(await self._require_kind(kind), FieldSelection(attributes))
         query = queries.build_sources_query(kind, attributes)
-        sources = {}
+        sources: dict[str, set[str]] = {}
         for batch in iter_batches(node_ids, READ_BATCH_SIZE):
             async with self._gateway.fetch(query, {"ids": batch}, f"the {kind} objects") as data:
                 sources |= queries.parse_sources(data, kind, attributes)
