@@ -192,6 +192,7 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
     ownership = recorded.follow_renames(schema)
     base = await ledger.ownership.read_base(binding_id, ownership.position)
     mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys(), renames)
+    edited_fields = await ledger.syncs.read_edited_fields(binding_id)
     objects = {}
     for node_ids in iter_batches(ownership.objects, _BATCH_SIZE):
         last_writes = _select_last_writes(await ledger.history.list_latest_writes(binding_id, node_ids), renames)
@@ -206,7 +207,7 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
             owned = ownership.objects[node_id]
             writes = last_writes.get(node_id, {})
             kind = schema.node(owned.kind) or Kind(owned.kind)  # An unknown kind has no fields to compare.
-            mapped: set[str] = set()
+            mapped = set(edited_fields.get(node_id, ()))  # A pass knows which entry maps the object.
             for source in owned.claimants:
                 for row_set in (None, *owned.claims[source].rows):
                     mapped.update(mapped_fields.get((source, owned.kind, row_set), ()))
@@ -327,7 +328,7 @@ def _complete_baseline(kind: Kind, recorded: Baseline, writes: Mapping[str, Fiel
 def _build_empty_baseline(kind: Kind, writes: Mapping[str, FieldWrite], mapped: Set[str]) -> Baseline:
     """Return an empty value for each field that is empty unless the recorded baseline has it."""
     empty = Baseline()
-    for name in mapped - writes.keys():
+    for name in mapped:  # Even after a write, because a person and the source may both have cleared the value.
         if name not in kind.relationships:
             empty.values[name] = None
         elif kind.relationships[name].cardinality == "many":

@@ -28,8 +28,9 @@ from ledger.cli.output import (
     write_rows,
 )
 from ledger.core.errors import ConfigurationError, NotFoundError
-from ledger.core.text import format_count, quote_reason
+from ledger.core.text import format_count, join_examples, quote_reason
 from ledger.lifecycle.freezes import Freeze
+from ledger.plan.report import MAX_EXAMPLES
 from ledger.review.grace import print_grace_summary
 from ledger.review.printer import Printer, format_message
 from ledger.store.syncs import Concern, SyncStatus
@@ -100,7 +101,7 @@ def _show_all(context: typer.Context, output: OutputFormat) -> None:
         if "problems" in status.concerns:
             problems = format_count(len(status.problems), "open problem")
             tasks.append(f"{status.name}: {problems}. See `apply-ledger status {status.name}`.")
-        notes += [f"{status.name}: {note}" for note in _list_notes(settings, status)]
+        notes += [f"{status.name}: {note}" for note in _list_notes(settings, status, max_names=MAX_EXAMPLES)]
         notes += [f"{status.name}: {note}" for note in _summarise_kept_objects(status)]
         if status.grace.count:
             objects = format_count(status.grace.count, "object")
@@ -276,7 +277,7 @@ def _describe_requests(settings: Settings, status: SyncStatus) -> list[str]:
     return lines
 
 
-def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
+def _list_notes(settings: Settings, status: SyncStatus, *, max_names: int | None = None) -> list[str]:
     notes = []
     if status.state == "pending" and status.last_run:
         notes.append(
@@ -288,6 +289,8 @@ def _list_notes(settings: Settings, status: SyncStatus) -> list[str]:
         notes.append(f"The last change overwrote {edits}. See `apply-ledger show {status.last_change_run}`.")
     if status.kept_edits:
         notes.append(f"Left alone: {format_count(status.kept_edits, 'manual edit')}. See `apply-ledger drift`.")
+    if status.unpruned_objects:
+        notes.append(_describe_unpruned(status, status.unpruned_examples[:max_names]))
     if status.adopted_objects:
         notes.append(describe_adopted_objects(status.adopted_objects))
     if status.unconfirmed_values:
@@ -317,6 +320,16 @@ def _list_kept_objects(status: SyncStatus) -> list[str]:
 def _describe_kept_objects(count: int, command: str) -> str:
     kept = format_count(count, "object")
     return f"A person chose to keep {kept} that the source no longer lists. See `apply-ledger {command}`."
+
+
+def _describe_unpruned(status: SyncStatus, examples: Sequence[str]) -> str:
+    count = status.unpruned_objects
+    names = f": {join_examples(examples, count)}" if examples else ""  # A reader gets no names.
+    pronoun = "it" if count == 1 else "them"
+    return (
+        f"Not pruned: {format_count(count, 'object')} that the source no longer has{names}. "
+        f"To delete {pronoun}, run `apply-ledger sync {status.name} --prune`, or set `prune = true` in the [[sync]]."
+    )
 
 
 def describe_adopted_objects(count: int) -> str:

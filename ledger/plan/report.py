@@ -89,7 +89,10 @@ class Problem(Finding):
 
 
 def build_conflict_key(kind: str, field: str, owner: str) -> str:
-    """Return the key of the problem that groups a source's open conflicts with one owner of a field."""
+    """Return the key of the problem that groups a source's open conflicts with one owner of a field.
+
+    ``ledger.recount_conflicts`` in ``sql/schema.sql`` builds the same key.
+    """
     return f"PlanningError:{kind}:{field} owned by {owner}"
 
 
@@ -133,6 +136,15 @@ class UnmappedValues(BaseModel):
     columns: tuple[UnmappedColumn, ...] = ()
 
 
+class UnprunedObject(BaseModel):
+    """An object that has left the source of a sync that does not prune."""
+
+    model_config = ConfigDict(frozen=True)
+
+    node_id: str
+    name: SafeText = Field(description="The object's kind and name.")
+
+
 class Omissions(BaseModel):
     """The differences from the source that a pass neither applies nor holds, apart from its problems."""
 
@@ -150,6 +162,11 @@ class Omissions(BaseModel):
     kept_edits: int = Field(
         default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
     )
+    edited_fields: dict[str, list[str]] = Field(
+        default={},
+        description="The fields with a kept or waiting manual edit that `drift` cannot find from the baselines alone, "
+        "by node ID. At most 10,000 objects are listed.",
+    )
     kept_objects: int = Field(
         default=0,
         description="The number of objects that have left the source, but that a person chose to keep. The number "
@@ -163,6 +180,14 @@ class Omissions(BaseModel):
         default=0,
         description="The number of objects that have left the source, but are not deleted because they are"
         " adopted: they were in Infrahub before a source first synced them.",
+    )
+    unpruned_objects: int = Field(
+        default=0,
+        description="The number of objects that have left the source, but are not deleted because the sync does not"
+        " prune.",
+    )
+    unpruned_examples: tuple[UnprunedObject, ...] = Field(
+        default=(), description="Up to 20 of the `unpruned_objects`, with switches before their ports."
     )
     unclaimed: int = Field(
         default=0,

@@ -75,7 +75,7 @@ class Ledger:
             session, self.bindings, self.plans, self.projections, self.servers, self.workers, self.freezes
         )
         self.ownership = OwnershipQueries(session, self.projections)
-        self.syncs = SyncQueries(session, self.freezes, self.proposals, self.runs, self.ownership)
+        self.syncs = SyncQueries(session, self.freezes, self.proposals, self.runs)
         self.history = HistoryQueries(session, self.servers)
         self.changes = ChangeQueries(session)
         self.links = LinkQueries(session)

@@ -260,28 +260,6 @@ class OwnershipQueries:
                     conflicts.append(ObjectConflict(node_id, owned, conflict, status))
         return conflicts
 
-    async def list_conflicts_resolved_since(self, binding_id: int, since: datetime) -> list[ObjectConflict]:
-        """Return the conflicts that a person has resolved after a time, as they were when they were still open."""
-        events = await self._session.fetch_all("choices_since", binding_id, since)
-        if not events:
-            return []
-        chosen: set[tuple[str, str]] = set()
-        for event in events:
-            choices = ConflictResolved.model_validate_json(event["body"]).choices
-            chosen.update((choice.node_id, choice.field) for choice in choices)
-        present = await self.read(binding_id, {node_id for node_id, _ in chosen})
-        earlier = await self.read_at(binding_id, events[0]["position"] - 1, list(present.objects))
-
-        still_open = set()
-        for item in _list_open_conflicts(present.objects, present.precedence):
-            still_open.add((item.node_id, item.conflict.field, item.conflict.source))
-        resolved = []
-        for item in _list_open_conflicts(earlier, present.precedence):
-            node_id, field, source = item.node_id, item.conflict.field, item.conflict.source
-            if (node_id, field) in chosen and (node_id, field, source) not in still_open:
-                resolved.append(item)
-        return resolved
-
     async def record_choices(self, binding_id: int, body: ConflictResolved) -> int:
         """Append ``conflict.resolved`` and return its position. This needs the writer's role.
 
@@ -427,16 +405,6 @@ class OwnershipQueries:
             await self._projections.catch_up(base.binding_id)
         await self._projections.catch_up(binding_id)
         return base
-
-
-def _list_open_conflicts(objects: Mapping[str, ObjectOwnership], precedence: Precedence) -> list[ObjectConflict]:
-    conflicts = []
-    for node_id, recorded in objects.items():
-        owned = recorded.without_blanks(precedence)
-        for conflict in owned.iter_conflicts():
-            if conflict.get_status(owned.kind, precedence) == "open":
-                conflicts.append(ObjectConflict(node_id, owned, conflict, "open"))
-    return conflicts
 
 
 def _narrow_to_page(counts: Sequence[ValueCount], start: int, limit: int) -> tuple[list[ValueCount], int]:

@@ -29,11 +29,6 @@ select node_id, is_empty, to_json(o) as document from ledger.ownership o
 where binding_id = $1 and to_position is null and has_conflict
   and not exists (select from ledger.finished_branch f where f.binding_id = $1);
 
--- name: choices_since
--- The decisions about conflicts that were recorded after the time $2, oldest first.
-select position, body from ledger.event
-where binding_id = $1 and kind = 'conflict.resolved' and recorded_at > $2 order by position;
-
 -- name: bindings_with_conflicts
 -- Every proposal leaves a finished branch behind, so a scrape of the metrics must not visit those one by one.
 select b.id, b.url, b.branch from ledger.binding b

@@ -72,10 +72,15 @@ order by k.name, s.name nulls last, k.url, k.branch;
 
 -- name: assess_syncs
 -- The health of the sources $2 at the URLs $3 and branches $4, in that order. $1 has the runs that replace stored ones.
-select health.*
+select health.*, unpruned.*
 from unnest($2::text[], $3::text[], $4::text[]) with ordinality as s (source, url, branch, ordinal)
 cross join ledger.assess_sync(s.source, s.url, s.branch, $1) health
+cross join ledger.list_unpruned(s.source, s.url, s.branch) unpruned
 order by s.ordinal;
+
+-- name: recount_conflicts
+-- The problems of source $1, at URL $2 and branch $3, whose conflicts have ended or changed since its last pass.
+select * from ledger.recount_conflicts($1, $2, $3);
 
 -- name: only_destination
 -- The destination of all runs and syncs, or no row unless there is exactly one. The branch of a proposal is none.
@@ -150,6 +155,11 @@ order by r.committed_at desc, r.run_id desc;
 -- What the last pass of source $1 recorded for the destination with URL $2 and branch $3.
 select summary::text, error, warnings from ledger.last_pass
 where (source, url, branch) = ($1, $2, $3) and not forgotten;
+
+-- name: summaries_of_binding
+-- What the last pass of each source has recorded for binding $1.
+select p.summary::text from ledger.last_pass p join ledger.binding b using (url, branch)
+where b.id = $1 and not p.forgotten;
 
 -- name: last_pass_error
 -- The latest error of a pass of source $1 at URL $2 and branch $3. Until the configuration of a schedule has been read

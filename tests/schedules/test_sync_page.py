@@ -221,3 +221,16 @@ async def test_only_destination_and_absent_kafka_are_not_mentioned(site: Install
     ledger = await site.context.get_ledger()
     await ledger.syncs.record_pass(SyncTarget("other", "http://other.example", "main"), is_idle=True)
     assert [path for path in paths if mention not in (await operator.get(path)).text] == []
+
+
+async def test_page_with_a_warning_does_not_say_that_nothing_needs_attention(
+    site: Installation, operator: Visitor
+) -> None:
+    status = await site.sync()
+    assert "Nothing needs your attention" in (await operator.get(PAGE)).text
+
+    ledger = await site.context.get_ledger()
+    await ledger.syncs.record_pass(status.target, is_idle=True, warnings=["The site 'Olso' may be a typo."])
+    page = (await operator.get(PAGE)).text
+    assert "may be a typo" in page
+    assert "Nothing needs your attention" not in page

@@ -22,7 +22,8 @@ from tests.support.servers.postgres import ROLES, PostgresServer
 
 pytestmark = pytest.mark.rules("G8")
 
-READER_FUNCTIONS = {"begin_session", "end_session", "assess_sync"}
+STATUS_FUNCTIONS = {"assess_sync", "recount_conflicts", "list_unpruned"}
+READER_FUNCTIONS = {"begin_session", "end_session", *STATUS_FUNCTIONS}
 PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
 UNPROTECTED_TABLES |= {"installation", "missed_nodes", "upload", "upload_commit"}
@@ -134,7 +135,7 @@ async def test_role_can_call_only_its_functions_and_nulls_change_nothing(
     allowed = {
         "writer": public - {"sign_in"},
         "projector": READER_FUNCTIONS | {"refresh_statistics"},
-        "sign_in": {"sign_in", "assess_sync"},
+        "sign_in": {"sign_in", *STATUS_FUNCTIONS},
     }.get(role, READER_FUNCTIONS)
     privilege = "select proname from pg_proc where pronamespace = 'ledger'::regnamespace"
     privilege += " and has_function_privilege(oid, 'execute')"

@@ -151,6 +151,9 @@ METRICS = {
         (*_BINDING, "sync"),
         "Adopted objects (in Infrahub before their first sync) that have left the source, but are not pruned.",
     ),
+    "sync_unpruned_objects": MetricType(
+        "gauge", (*_BINDING, "sync"), "Objects that have left the source, and stay because the sync does not prune."
+    ),
     "sync_last_success_timestamp_seconds": MetricType(
         "gauge",
         (*_BINDING, "sync"),
@@ -312,6 +315,7 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
         scrape.add("sync_kept_edits", sync.kept_edits, *labels)
         scrape.add("sync_kept_objects", sync.kept_objects, *labels)
         scrape.add("sync_adopted_objects", sync.adopted_objects, *labels)
+        scrape.add("sync_unpruned_objects", sync.unpruned_objects, *labels)
         scrape.add("sync_unconfirmed_values", sync.unconfirmed_values, *labels)
         scrape.add("sync_unmapped_columns", len(sync.unmapped.columns) if sync.unmapped else 0, *labels)
         for state in get_args(SyncState):

@@ -6,6 +6,7 @@ Every pass therefore repeats its warning or problem, for as long as the object s
 
 from __future__ import annotations
 
+import heapq
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum, auto
@@ -16,8 +17,9 @@ from ledger.core.text import format_count, format_sources
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.describe import format_object
 from ledger.plan.grace import summarise_grace
-from ledger.plan.report import MAX_EXAMPLES, DeleteCause, Omissions, Problem
+from ledger.plan.report import MAX_EXAMPLES, DeleteCause, Omissions, Problem, UnprunedObject
 from producers.errors import PlanningError
+from producers.planner.deletes.screening import is_own
 from producers.planner.extract.records import NodeRecord
 from producers.planner.model import PlanningContext
 from producers.planner.problems import RootCause
@@ -62,6 +64,12 @@ class Report(NamedTuple):
     max_examples: int = MAX_EXAMPLES
 
 
+class _StayingNode(NamedTuple):
+    node: NodeRecord
+    clause: str
+
+
+_MAX_UNPRUNED_EXAMPLES = 20
 _CORRECT_ROWS = "The sync decides about these objects once the rows are corrected."
 
 REPORTS: Mapping[Reason, Report] = {
@@ -86,7 +94,7 @@ REPORTS: Mapping[Reason, Report] = {
     Reason.OTHER_SOURCE: Report(
         Channel.PRUNING_WARNING, "To retire an object, prune the source that had it last, or delete it in Infrahub."
     ),
-    Reason.NOT_PRUNING: Report(Channel.SETTINGS),
+    Reason.NOT_PRUNING: Report(Channel.COUNT),
     Reason.ADOPTED: Report(Channel.COUNT),
     Reason.GRACE_PERIOD: Report(Channel.COUNT),
     Reason.BLOCKED: Report(Channel.CAUSE),
@@ -122,8 +130,10 @@ _WITHOUT_DELETE = (Reason.NO_OWN_KEY, Reason.OTHER_SOURCE, Reason.ADOPTED, Reaso
 # Counts
 
 
-def add_removal_counts(omissions: Omissions, removals: Sequence[Removal]) -> Omissions:
-    """Return some omissions with the kept objects, the adopted objects and the objects in a grace period."""
+def add_removal_counts(context: PlanningContext, omissions: Omissions, removals: Sequence[Removal]) -> Omissions:
+    """Return some omissions with the objects that are kept, adopted, unpruned or in a grace period."""
+    unpruned = _list_unpruned(context, removals)
+    examples = heapq.nsmallest(_MAX_UNPRUNED_EXAMPLES, unpruned, key=_rank_as_example)
     kept_by_run = Counter(removal.kept_by for removal in removals if removal.kept_by is not None)
     adopted = [removal for removal in removals if removal.reason is Reason.ADOPTED]
     grace_lines = [removal.grace_line for removal in removals if removal.grace_line is not None]
@@ -131,9 +141,24 @@ def add_removal_counts(omissions: Omissions, removals: Sequence[Removal]) -> Omi
         "kept_objects": kept_by_run.total(),
         "kept_by_run": dict(sorted(kept_by_run.items())),
         "adopted_objects": len(adopted),
+        "unpruned_objects": len(unpruned),
+        "unpruned_examples": tuple(UnprunedObject(node_id=node.id, name=node.short_label) for node, _ in examples),
         "grace": summarise_grace(grace_lines),
     }
     return omissions.model_copy(update=counts)
+
+
+def _list_unpruned(context: PlanningContext, removals: Iterable[Removal]) -> list[_StayingNode]:
+    """Return the nodes that a pass without pruning leaves behind, and that nothing else reports."""
+    if context.options.prune_mode:
+        return []
+    unpruned = []
+    for removal in removals:
+        # Only a pruning pass warns about a missing key. An object that another source had last counts for that source.
+        is_own_without_key = removal.reason is Reason.NO_OWN_KEY and is_own(context, removal.node_id)
+        if removal.reason is Reason.NOT_PRUNING or is_own_without_key:
+            unpruned.append(_StayingNode(context.destination.nodes[removal.node_id], removal.why.clause))
+    return unpruned
 
 
 def list_delete_causes(removals: Iterable[Removal], content: PlanContent) -> list[DeleteCause]:
@@ -152,11 +177,6 @@ def list_delete_causes(removals: Iterable[Removal], content: PlanContent) -> lis
 
 
 # Problems
-
-
-class _StayingNode(NamedTuple):
-    node: NodeRecord
-    clause: str
 
 
 def list_removal_problems(context: PlanningContext, removals: Iterable[Removal]) -> list[Problem]:
