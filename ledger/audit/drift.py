@@ -24,6 +24,7 @@ In this module, ``node`` is the ledger's record of an object, and ``observed`` i
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
@@ -54,7 +55,9 @@ from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import EditAuthor
 from ledger.plan.derived import is_query_membership
+from ledger.plan.describe import format_name
 from ledger.plan.kinds import KindRenames
+from ledger.plan.report import EditedObject
 from ledger.plan.values import is_blank
 from ledger.store.history import END_OF_LOG, FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
@@ -101,6 +104,7 @@ async def compare_with_baselines(
     """
     # Read all kinds even if only one is compared, because a link can have its baseline on either end.
     objects = await _read_objects(ledger, row.id, schema)
+    await _add_edits_found_by_passes(ledger, row, objects, schema)
     lookup = NodeLookup(reader, schema)
     await _forget_deleted_orphans(objects, lookup, schema)
     unclaimed = _UnclaimedWrites(await ledger.ownership.find_runs_without_claims(row.id), lookup)
@@ -169,14 +173,14 @@ class _KnownObject:
 
     id: str
     kind: str
-    node: Node | None
-    baseline: Baseline
-    writes: dict[str, FieldWrite]
-    fields: list[str]
-    owners: dict[str, str]
-    claimants: list[str]
-    orphan_of: str | None
-    unstated_peers: list[str]
+    node: Node | None = None
+    baseline: Baseline = dataclasses.field(default_factory=Baseline)
+    writes: dict[str, FieldWrite] = dataclasses.field(default_factory=dict)
+    fields: Sequence[str] = ()
+    owners: dict[str, str] = dataclasses.field(default_factory=dict)
+    claimants: Sequence[str] = ()
+    orphan_of: str | None = None
+    unstated_peers: Sequence[str] = ()
 
     @property
     def reference(self) -> dict[str, Any]:
@@ -192,7 +196,6 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
     ownership = recorded.follow_renames(schema)
     base = await ledger.ownership.read_base(binding_id, ownership.position)
     mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys(), renames)
-    edited_fields = await ledger.syncs.read_edited_fields(binding_id)
     objects = {}
     for node_ids in iter_batches(ownership.objects, _BATCH_SIZE):
         last_writes = _select_last_writes(await ledger.history.list_latest_writes(binding_id, node_ids), renames)
@@ -207,7 +210,7 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
             owned = ownership.objects[node_id]
             writes = last_writes.get(node_id, {})
             kind = schema.node(owned.kind) or Kind(owned.kind)  # An unknown kind has no fields to compare.
-            mapped = set(edited_fields.get(node_id, ()))  # A pass knows which entry maps the object.
+            mapped: set[str] = set()
             for source in owned.claimants:
                 for row_set in (None, *owned.claims[source].rows):
                     mapped.update(mapped_fields.get((source, owned.kind, row_set), ()))
@@ -225,6 +228,43 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
                 unstated_peers=_list_unstated_peers(owned),
             )
     return objects
+
+
+async def _add_edits_found_by_passes(
+    ledger: Ledger, row: BindingRow, objects: dict[str, _KnownObject], schema: DestinationSchema
+) -> None:
+    """Expect a field without a baseline to be empty if the last pass of a source has found an edit in it.
+
+    Only a pass knows which mapping entry describes an object, or that an object's first claim waits for a decision.
+    """
+    for source, edited in await ledger.syncs.list_edited_objects(row.id):
+        item = objects.get(edited.node_id) or _KnownObject(edited.node_id, edited.kind)
+        kind = schema.node(item.kind)
+        if kind is None:
+            continue
+        baseline = _complete_baseline(kind, item.baseline, item.writes, set(edited.fields))
+        added_fields = set(baseline.fields).difference(item.baseline.fields)
+        objects[item.id] = replace(
+            item,
+            node=item.node or _build_unrecorded_node(row, edited),
+            baseline=baseline,
+            fields=sorted(added_fields.union(item.fields)),
+            owners=dict.fromkeys(added_fields, source) | item.owners,
+        )
+
+
+def _build_unrecorded_node(row: BindingRow, edited: EditedObject) -> Node:
+    return Node(
+        binding_id=row.id,
+        url=row.url,
+        branch=row.branch,
+        node_id=edited.node_id,
+        kind=edited.kind,
+        name=format_name(edited.identity),
+        identity=edited.identity,
+        created_position=None,
+        deleted_position=None,
+    )
 
 
 def _list_unstated_peers(owned: ObjectOwnership) -> list[str]:

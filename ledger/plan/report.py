@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable
-from typing import Literal
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -21,6 +21,8 @@ from ledger.plan.dispositions import Disposition
 from ledger.plan.grace import GraceSummary
 
 MAX_EXAMPLES = 3
+MAX_EDITED_OBJECTS = 1_000
+"""The summary of a pass has a size limit, and every call of ``status`` reads it."""
 FAILED_WRITE_PREFIX = "failed_write:"
 """The start of the key of a problem whose cause is a failed write."""
 
@@ -136,6 +138,17 @@ class UnmappedValues(BaseModel):
     columns: tuple[UnmappedColumn, ...] = ()
 
 
+class EditedObject(BaseModel):
+    """An object with manual edits in fields that have no baseline."""
+
+    model_config = ConfigDict(frozen=True)
+
+    node_id: str
+    kind: str
+    identity: dict[str, Any]
+    fields: list[str] = Field(description="The names of the edited fields.")
+
+
 class UnprunedObject(BaseModel):
     """An object that has left the source of a sync that does not prune."""
 
@@ -162,10 +175,9 @@ class Omissions(BaseModel):
     kept_edits: int = Field(
         default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
     )
-    edited_fields: dict[str, list[str]] = Field(
-        default={},
-        description="The fields with a kept or waiting manual edit that `drift` cannot find from the baselines alone, "
-        "by node ID. At most 10,000 objects are listed.",
+    edited_objects: tuple[EditedObject, ...] = Field(
+        default=(),
+        description="Up to 1,000 objects with manual edits that `drift` might not find from the baselines alone.",
     )
     kept_objects: int = Field(
         default=0,

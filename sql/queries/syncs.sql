@@ -158,8 +158,8 @@ where (source, url, branch) = ($1, $2, $3) and not forgotten;
 
 -- name: summaries_of_binding
 -- What the last pass of each source has recorded for binding $1.
-select p.summary::text from ledger.last_pass p join ledger.binding b using (url, branch)
-where b.id = $1 and not p.forgotten;
+select p.source, p.summary::text from ledger.last_pass p join ledger.binding b using (url, branch)
+where b.id = $1 and not p.forgotten order by p.source;
 
 -- name: last_pass_error
 -- The latest error of a pass of source $1 at URL $2 and branch $3. Until the configuration of a schedule has been read

@@ -1,80 +1,169 @@
-"""``drift`` lists every manual edit that a sync counts."""
+"""``drift`` lists every manual edit that a sync counts or asks about."""
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
 import pytest
 
+from ledger import Application
+from ledger.app.sync.passes import SyncResult
 from ledger.app.sync.status import get_sync
-from tests.support.harness.cli import CONFIGURATION
+from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.installation import Installation
+from tests.support.harness.lab import SCHEMA
+from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
 
-TWO_ENTRIES = """
-schema_mapping:
-  - name: BuiltinTag
-    mapping: tags
-    identifiers: [name]
-    filters: [{field: name, operation: "==", value: a}]
-    fields:
-      - {name: name, mapping: name}
-      - {name: description, mapping: description}
-  - name: BuiltinTag
-    mapping: tags
-    identifiers: [name]
-    filters: [{field: name, operation: "!=", value: a}]
-    fields:
-      - {name: name, mapping: name}
-"""
+FIELDS = [mapped("name"), mapped("note"), mapped("place", reference="LabCampus"), mapped("tags", reference="LabTag")]
+BLANKS: dict[str, Any] = {"note": None, "place": None, "tags": []}
+ALL_EDITS = [("sw1", "note"), ("sw1", "place"), ("sw1", "tags")]
 
 
-def map_description_only_for_a(site: Installation) -> None:
-    header = CONFIGURATION.partition("schema_mapping:")[0]
-    (site.cli.folder / "config.yml").write_text(f"{header}on_drift: hold{TWO_ENTRIES}")
+@pytest.fixture
+def settings_toml() -> str:
+    return ""
 
 
-async def list_drift(site: Installation) -> list[tuple[str, str | None]]:
-    return [(item.name, item.field) for item in await site.app.drift()]
+@pytest.fixture
+def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
+    """Yield a command line for the default branch of a sandbox of its own."""
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+        yield CommandLine(tmp_path, sandbox, "main", cli_database)
 
 
-async def count_kept_edits(site: Installation) -> int:
-    await site.app.sync("config.yml")
-    return (await get_sync(site.context, "tags")).kept_edits
+@dataclass
+class Source:
+    """A source of switches. If it has printers, a second entry maps only their names."""
+
+    site: Installation
+    switches: dict[str, dict[str, Any]] = field(default_factory=lambda: {"sw0": {}})
+    printers: list[str] = field(default_factory=list)
+
+    @property
+    def app(self) -> Application:
+        return self.site.app
+
+    async def sync(self) -> SyncResult:
+        rows = {
+            "places": [{"name": "ams"}, {"name": "fra"}],
+            "tags": [{"name": "red"}, {"name": "blue"}],
+            "switches": [{"name": name} | BLANKS | values for name, values in self.switches.items()],
+        }
+        mapping = [
+            entry("LabCampus", "places", ["name"], mapped("name")),
+            entry("LabTag", "tags", ["name"], mapped("name")),
+            entry("LabHost", "switches", ["name"], *FIELDS),
+        ]
+        if self.printers:
+            rows["printers"] = [{"name": name} for name in self.printers]
+            mapping.append(entry("LabHost", "printers", ["name"], mapped("name")))
+        return await self.app.sync(write_config(self.site.cli.folder, rows, mapping, name="hosts").path)
+
+    def edit(self, name: str, **fields: Any) -> None:
+        self.site.cli.sandbox.store.update(self.site.find(name), fields, branch="main")
+
+    def fill_in(self, name: str) -> None:
+        self.edit(name, note="mine", place=self.site.find("fra"), tags=[self.site.find("blue")])
+
+    def create_by_hand(self, name: str) -> None:
+        self.site.cli.sandbox.store.create("LabHost", {"name": name}, branch="main")
+
+    async def count_kept_edits(self) -> int:
+        await self.sync()
+        return (await get_sync(self.site.context, "hosts")).kept_edits
+
+    async def list_drift(self) -> list[tuple[str, str | None]]:
+        return sorted((item.name, item.field) for item in await self.app.drift())
 
 
-async def test_value_entered_after_both_sides_were_cleared_is_listed(site: Installation) -> None:
-    await site.app.sync("config.yml")
-    site.cli.sandbox.store.update(site.find("a"), {"description": None}, branch=site.cli.branch)
-    site.write(description="")
-    await site.app.sync("config.yml")
-    assert await list_drift(site) == []
-
-    site.edit("a", "typed later")
-    assert await list_drift(site) == [("a", "description")]
-    assert await count_kept_edits(site) == 1
+@pytest.fixture(params=["one entry", "two entries"])
+def source(site: Installation, request: pytest.FixtureRequest) -> Source:
+    return Source(site, printers=["printer"] if request.param == "two entries" else [])
 
 
-async def test_value_in_a_field_that_only_some_entries_map_is_listed(site: Installation) -> None:
-    map_description_only_for_a(site)
-    site.write(description="")
-    await site.app.sync("config.yml")
-    site.edit("a", "entered")
-    site.edit("b", "in a field that is not mapped")
+async def test_entered_value_link_and_tag_are_listed(source: Source) -> None:
+    source.switches["sw1"] = {}
+    await source.sync()
+    source.fill_in("sw1")
+    for name in source.printers:  # Its entry maps none of these fields.
+        source.fill_in(name)
     for _ in range(3):  # The later passes take the shortcut.
-        assert await count_kept_edits(site) == 1
-        assert await list_drift(site) == [("a", "description")]
+        assert await source.count_kept_edits() == 3
+        assert await source.list_drift() == ALL_EDITS
 
-    site.edit("a", "")
-    assert await list_drift(site) == []
+    source.edit("sw1", note=None, place=None, tags=[])
+    assert await source.list_drift() == []
 
 
-async def test_such_a_value_is_listed_while_its_overwrite_waits(site: Installation) -> None:
-    map_description_only_for_a(site)
-    site.write(description="")
-    await site.app.sync("config.yml")
-    site.edit("a", "entered")
-    site.write(description="supplied")
-    result = await site.app.sync("config.yml")
+async def test_edits_after_both_sides_were_cleared_are_listed(source: Source) -> None:
+    source.switches["sw1"] = {"note": "first", "place": "ams", "tags": ["red"]}
+    await source.sync()
+    source.edit("sw1", note=None, place=None, tags=[])
+    source.switches["sw1"] = {}
+    assert await source.count_kept_edits() == 0
+    assert await source.list_drift() == []
 
-    assert result.held_run is not None
-    assert await list_drift(site) == [("a", "description")]
+    source.fill_in("sw1")
+    assert await source.count_kept_edits() == 3
+    assert await source.list_drift() == ALL_EDITS
+
+
+async def test_tag_that_is_added_to_those_of_the_source_is_listed(source: Source) -> None:
+    source.switches["sw1"] = {"tags": ["red"]}
+    await source.sync()
+    source.edit("sw1", tags=[source.site.find("red"), source.site.find("blue")])
+
+    assert await source.count_kept_edits() == 1
+    assert await source.list_drift() == [("sw1", "tags")]
+
+
+async def test_entered_value_is_listed_while_its_overwrite_waits(source: Source) -> None:
+    source.switches["sw1"] = {}
+    await source.sync()
+    source.edit("sw1", note="mine")
+    source.switches["sw1"] = {"note": "theirs"}
+
+    assert (await source.sync()).held_run is not None
+    assert await source.list_drift() == [("sw1", "note")]
+
+
+async def test_values_of_an_adopted_object_that_blanks_keep_are_listed(source: Source) -> None:
+    await source.sync()
+    source.create_by_hand("sw1")
+    source.fill_in("sw1")
+    source.switches["sw1"] = {}
+
+    assert await source.count_kept_edits() == 3
+    assert await source.list_drift() == ALL_EDITS
+
+
+async def test_value_that_the_first_sync_keeps_is_listed(source: Source) -> None:
+    source.create_by_hand("sw0")
+    source.edit("sw0", note="mine")
+
+    assert await source.count_kept_edits() == 1
+    assert await source.list_drift() == [("sw0", "note")]
+
+
+async def test_values_of_an_object_whose_adoption_waits_are_listed_before_and_after_the_decision(
+    source: Source,
+) -> None:
+    await source.sync()
+    source.create_by_hand("sw1")
+    source.fill_in("sw1")
+    source.switches["sw1"] = {"note": "theirs"}
+    request = (await source.sync()).held_run
+    assert request is not None
+    assert await source.count_kept_edits() == 2
+    assert await source.list_drift() == ALL_EDITS
+
+    await source.app.reject(request.run_id, reason="Mine is right.")
+    for _ in range(2):
+        assert await source.count_kept_edits() == 3
+        assert await source.list_drift() == ALL_EDITS

@@ -53,7 +53,7 @@ class Sources:
         text = CONFIGURATION.replace("BuiltinTag", "LabTag").replace("name: tags", f"name: {source}")
         text += "".join(f"      - {{name: {name}, mapping: {name}}}\n" for name in fields)
         file = folder.with_suffix(".yml")
-        file.write_text(text.replace("directory: data", f"directory: {source}") + "on_drift: hold\n")
+        file.write_text(text.replace("directory: data", f"directory: {source}"))
         return file
 
     async def sync(self, source: str, **descriptions: str | None) -> None:
@@ -118,7 +118,7 @@ async def test_conflict_ends_when_the_source_follows_the_owner_without_a_pass(so
     ],
 )
 async def test_conflict_ends_when_a_precedence_decides_it(sources: Sources, setting: str, remaining: int) -> None:
-    (sources.site.cli.folder / "apply-ledger.toml").write_text(f"[precedence]\n{setting}\n")
+    sources.site.cli.declare("[destination.precedence]", setting)
     async with Context.open(load_settings()) as context:
         await Application(context).sync(sources.write("assets", {"a": "old", "b": "old", "c": "old"}))
 

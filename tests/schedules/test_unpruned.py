@@ -111,7 +111,7 @@ async def test_report_ends_with_a_prune(retired: Installation) -> None:
 
 
 async def test_run_outside_a_complete_pass_ends_the_report_of_its_objects(retired: Installation) -> None:
-    await prune(retired, "BuiltinTag:c")
+    await prune(retired, "c")
     assert set(retired.read()) == set("abd")
     assert await list_unpruned(retired) == [TAG_D]
 
