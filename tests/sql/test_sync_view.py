@@ -45,7 +45,7 @@ class Analyst:
         statuses = await (await self.site.context.get_ledger()).syncs.list_all()
         rows = await self.connection.fetch("select * from ledger.sync order by name")
         for status, row in zip(statuses, rows, strict=True):
-            shown = dict(status, problems=len(status.problems))
+            shown = dict(status, problems=len(status.problems), unpruned_examples=list(status.unpruned_examples))
             assert dict(row) == {column: shown[column] for column in dict(row)}
             assert TOKEN not in str(row["error"])
         self.moments.append(statuses[0])
