@@ -226,11 +226,12 @@ async def test_only_destination_and_absent_kafka_are_not_mentioned(site: Install
 async def test_page_with_a_warning_does_not_say_that_nothing_needs_attention(
     site: Installation, operator: Visitor
 ) -> None:
-    status = await site.sync()
-    assert "Nothing needs your attention" in (await operator.get(PAGE)).text
+    await site.app.sync("config.yml")
+    assert "Nothing needs your attention" in (await operator.get("/syncs/tags")).text
 
     ledger = await site.context.get_ledger()
+    [status] = await ledger.syncs.list_all("tags")
     await ledger.syncs.record_pass(status.target, is_idle=True, warnings=["The site 'Olso' may be a typo."])
-    page = (await operator.get(PAGE)).text
+    page = (await operator.get("/syncs/tags")).text
     assert "may be a typo" in page
     assert "Nothing needs your attention" not in page
