@@ -24,6 +24,7 @@ In this module, ``node`` is the ledger's record of an object, and ``observed`` i
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
@@ -54,7 +55,9 @@ from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.coverage import EditAuthor
 from ledger.plan.derived import is_query_membership
+from ledger.plan.describe import format_name
 from ledger.plan.kinds import KindRenames
+from ledger.plan.report import EditedObject
 from ledger.plan.values import is_blank
 from ledger.store.history import END_OF_LOG, FieldWrite, Node, Order
 from ledger.store.ledger import Ledger
@@ -101,6 +104,7 @@ async def compare_with_baselines(
     """
     # Read all kinds even if only one is compared, because a link can have its baseline on either end.
     objects = await _read_objects(ledger, row.id, schema)
+    await _add_edits_found_by_passes(ledger, row, objects, schema)
     lookup = NodeLookup(reader, schema)
     await _forget_deleted_orphans(objects, lookup, schema)
     unclaimed = _UnclaimedWrites(await ledger.ownership.find_runs_without_claims(row.id), lookup)
@@ -169,14 +173,14 @@ class _KnownObject:
 
     id: str
     kind: str
-    node: Node | None
-    baseline: Baseline
-    writes: dict[str, FieldWrite]
-    fields: list[str]
-    owners: dict[str, str]
-    claimants: list[str]
-    orphan_of: str | None
-    unstated_peers: list[str]
+    node: Node | None = None
+    baseline: Baseline = dataclasses.field(default_factory=Baseline)
+    writes: dict[str, FieldWrite] = dataclasses.field(default_factory=dict)
+    fields: Sequence[str] = ()
+    owners: dict[str, str] = dataclasses.field(default_factory=dict)
+    claimants: Sequence[str] = ()
+    orphan_of: str | None = None
+    unstated_peers: Sequence[str] = ()
 
     @property
     def reference(self) -> dict[str, Any]:
@@ -224,6 +228,43 @@ async def _read_objects(ledger: Ledger, binding_id: int, schema: DestinationSche
                 unstated_peers=_list_unstated_peers(owned),
             )
     return objects
+
+
+async def _add_edits_found_by_passes(
+    ledger: Ledger, row: BindingRow, objects: dict[str, _KnownObject], schema: DestinationSchema
+) -> None:
+    """Expect a field without a baseline to be empty if the last pass of a source has found an edit in it.
+
+    Only a pass knows which mapping entry describes an object, or that an object's first claim waits for a decision.
+    """
+    for source, edited in await ledger.syncs.list_edited_objects(row.id):
+        item = objects.get(edited.node_id) or _KnownObject(edited.node_id, edited.kind)
+        kind = schema.node(item.kind)
+        if kind is None:
+            continue
+        baseline = _complete_baseline(kind, item.baseline, item.writes, set(edited.fields))
+        added_fields = set(baseline.fields).difference(item.baseline.fields)
+        objects[item.id] = replace(
+            item,
+            node=item.node or _build_unrecorded_node(row, edited),
+            baseline=baseline,
+            fields=sorted(added_fields.union(item.fields)),
+            owners=dict.fromkeys(added_fields, source) | item.owners,
+        )
+
+
+def _build_unrecorded_node(row: BindingRow, edited: EditedObject) -> Node:
+    return Node(
+        binding_id=row.id,
+        url=row.url,
+        branch=row.branch,
+        node_id=edited.node_id,
+        kind=edited.kind,
+        name=format_name(edited.identity),
+        identity=edited.identity,
+        created_position=None,
+        deleted_position=None,
+    )
 
 
 def _list_unstated_peers(owned: ObjectOwnership) -> list[str]:
@@ -327,7 +368,7 @@ def _complete_baseline(kind: Kind, recorded: Baseline, writes: Mapping[str, Fiel
 def _build_empty_baseline(kind: Kind, writes: Mapping[str, FieldWrite], mapped: Set[str]) -> Baseline:
     """Return an empty value for each field that is empty unless the recorded baseline has it."""
     empty = Baseline()
-    for name in mapped - writes.keys():
+    for name in mapped:  # Even after a write, because a person and the source may both have cleared the value.
         if name not in kind.relationships:
             empty.values[name] = None
         elif kind.relationships[name].cardinality == "many":
