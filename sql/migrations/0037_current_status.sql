@@ -174,3 +174,8 @@ begin
     grant execute on function ledger.sign_in to ledger_sign_in;
 end
 $$;
+
+-- The title of a request names its deleted devices first. The names are stored with the run, so the projections are
+-- computed again.
+truncate ledger.run, ledger.operation, ledger.node, ledger.node_name, ledger.field_write, ledger.ownership,
+    ledger.projection_cursor;
