@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import shlex
 from collections.abc import Iterable
-from typing import Literal
+from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
 
@@ -21,6 +21,8 @@ from ledger.plan.dispositions import Disposition
 from ledger.plan.grace import GraceSummary
 
 MAX_EXAMPLES = 3
+MAX_EDITED_OBJECTS = 1_000
+"""The summary of a pass has a size limit, and every call of ``status`` reads it."""
 FAILED_WRITE_PREFIX = "failed_write:"
 """The start of the key of a problem whose cause is a failed write."""
 
@@ -89,7 +91,10 @@ class Problem(Finding):
 
 
 def build_conflict_key(kind: str, field: str, owner: str) -> str:
-    """Return the key of the problem that groups a source's open conflicts with one owner of a field."""
+    """Return the key of the problem that groups a source's open conflicts with one owner of a field.
+
+    ``ledger.recount_conflicts`` in ``sql/schema.sql`` builds the same key.
+    """
     return f"PlanningError:{kind}:{field} owned by {owner}"
 
 
@@ -133,6 +138,26 @@ class UnmappedValues(BaseModel):
     columns: tuple[UnmappedColumn, ...] = ()
 
 
+class EditedObject(BaseModel):
+    """An object with manual edits in fields that have no baseline."""
+
+    model_config = ConfigDict(frozen=True)
+
+    node_id: str
+    kind: str
+    identity: dict[str, Any]
+    fields: list[str] = Field(description="The names of the edited fields.")
+
+
+class UnprunedObject(BaseModel):
+    """An object that has left the source of a sync that does not prune."""
+
+    model_config = ConfigDict(frozen=True)
+
+    node_id: str
+    name: SafeText = Field(description="The object's kind and name.")
+
+
 class Omissions(BaseModel):
     """The differences from the source that a pass neither applies nor holds, apart from its problems."""
 
@@ -150,6 +175,10 @@ class Omissions(BaseModel):
     kept_edits: int = Field(
         default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
     )
+    edited_objects: tuple[EditedObject, ...] = Field(
+        default=(),
+        description="Up to 1,000 objects with manual edits that `drift` might not find from the baselines alone.",
+    )
     kept_objects: int = Field(
         default=0,
         description="The number of objects that have left the source, but that a person chose to keep. The number "
@@ -163,6 +192,14 @@ class Omissions(BaseModel):
         default=0,
         description="The number of objects that have left the source, but are not deleted because they are"
         " adopted: they were in Infrahub before a source first synced them.",
+    )
+    unpruned_objects: int = Field(
+        default=0,
+        description="The number of objects that have left the source, but are not deleted because the sync does not"
+        " prune.",
+    )
+    unpruned_examples: tuple[UnprunedObject, ...] = Field(
+        default=(), description="Up to 20 of the `unpruned_objects`, with switches before their ports."
     )
     unclaimed: int = Field(
         default=0,
