@@ -36,6 +36,7 @@ from ledger.review.changes import (
 )
 from ledger.review.claims import add_forced_claims, add_held_losses
 from ledger.review.deletes import format_kinds, format_member, get_removed_attributes, sort_deletes
+from ledger.review.entered_values import MAX_LISTED_VALUES, list_entered_values
 from ledger.review.holds import group_by_cause, list_causes
 from ledger.review.parents import ParentGroup, Row, list_rows
 
@@ -150,6 +151,12 @@ class ObjectChange(BaseModel):
     cascade_summary: str = Field(
         description="The number of objects of each kind in `cascade`, such as `48 InterfacePhysical`."
     )
+    entered: list[str] = Field(
+        default_factory=list,
+        description="The values and links that people have entered in Infrahub, and that this delete removes. "
+        f"Secrets are masked. At most {MAX_LISTED_VALUES} are listed.",
+    )
+    entered_count: int = Field(default=0, description="The number of those values, including any that are not listed.")
     # For the dashboard: the attributes of each object in a short cascade. The API has them in the delete's operation.
     cascade_fields: SkipJsonSchema[list[list[FieldDiff]]] = Field(default_factory=list, exclude=True)
     # For the dashboard: the group in which this row of a request is shown.
@@ -296,6 +303,7 @@ class ChangeList:
         line = resource.line
         edited_line = line if line and (line.source_edits or line.cascade_edits) else None
         cascade_edits = edited_line.cascade_edits if edited_line else {}
+        entered = list_entered_values(resource)
         return ObjectChange(
             action=_get_action(resource),
             kind=resource.kind,
@@ -314,6 +322,8 @@ class ChangeList:
             conflicts=_list_conflicts(resource),
             cascade=[format_member(item) for item in resource.cascade[1:]],
             cascade_summary=format_kinds(resource.cascade[1:]),
+            entered=[value.describe() for value in entered[:MAX_LISTED_VALUES]],
+            entered_count=len(entered),
             cascade_fields=_list_cascade_fields(resource),
             provider=edited_line.providers.source if edited_line else None,
             source_edits=edited_line.source_edits if edited_line else [],

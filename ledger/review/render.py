@@ -24,6 +24,7 @@ from rich.text import Text
 from ledger.plan.saved import SavedPlan
 from ledger.review.claims import add_forced_claims
 from ledger.review.context import NO_LEDGER, PlanOrigin, ReviewContext
+from ledger.review.entered_values import print_entered_values
 from ledger.review.grace import print_grace
 from ledger.review.printer import Printer
 from ledger.review.resources import (
@@ -95,6 +96,7 @@ def render_changes(
     print_conflicts(printer, with_forced, detail=detail, with_open=lists_each_object)
     print_protected(printer, resources)
     print_undone_edits(printer, resources, detail=detail)
+    print_entered_values(printer, resources, detail=detail)
     if lists_each_object:
         print_blocked_deletes(printer, resources, detail=detail)
     print_skipped(printer, resources, detail=detail)
@@ -146,6 +148,7 @@ def render_review(  # noqa: PLR0913 - Each option of `show` is a keyword argumen
     print_conflicts(printer, add_forced_claims(resources, saved.claims, kind), detail=detail)
     print_protected(printer, resources)
     print_undone_edits(printer, resources, detail=detail)
+    print_entered_values(printer, resources, detail=detail)
     problems = origin.problems if origin else ()
     changes = [item for item in resources if unchanged or item.action != "none"]
     if problems and not detail:  # The section on problems already covers the affected objects.
@@ -197,6 +200,7 @@ def render_markdown(
         print_branch_agnostic(printer, resources, detail=detail)
         print_protected(printer, resources)
         print_undone_edits(printer, resources, detail=detail)
+        print_entered_values(printer, resources, detail=detail)
     with _capture(sections, "Problems") as printer:
         print_problems(printer, origin.problems if origin else ())
     with _capture(sections, "Approval") as printer:
