@@ -70,7 +70,7 @@ def list_changed_fields(before: Node, after: Node, cut_peers: Set[str] = frozens
 
 
 def list_node_entries(nodes: Nodes) -> set[Entry]:
-    entries = set()
+    entries: set[Entry] = set()
     for node_id, node in nodes.items():
         for name, value in {**node.values, **node.unmapped}.items():
             if value is not None:
@@ -83,7 +83,7 @@ def list_node_entries(nodes: Nodes) -> set[Entry]:
 def list_row_entries(rows: Rows, nodes: Nodes) -> set[Entry]:
     """Return what some rows say about the nodes that they already have."""
     node_ids = {node.row_id: node_id for node_id, node in nodes.items()}
-    entries = set()
+    entries: set[Entry] = set()
     for row_id in rows.keys() & node_ids.keys():
         for name, value in rows[row_id].fields.items():
             if isinstance(value, list):

@@ -56,7 +56,7 @@ Nodes = Mapping[str, Node]
 
 def list_entries(nodes: Iterable[Node]) -> set[Entry]:
     """Return the values and links of some nodes. Each tag is a field of its own."""
-    entries = set()
+    entries: set[Entry] = set()
     for node in nodes:
         fields = {**node.stored, PARENT_FIELDS.get(node.kind, ""): node.parent_id}
         entries.update(Entry(node.id, name, value) for name, value in fields.items() if value is not None)

@@ -258,7 +258,7 @@ class Explanations:
             return is_postponed or self._may_have_bad_row(node) or self._waits_with_parent(node)
         if difference.dropped_id is not None:  # The link shares the fate of that node.
             return self.explains(Difference(None, self._nodes[difference.dropped_id]))
-        if difference.field in node.values and self._waits_for_rename(node, difference.field):
+        if self._waits_for_rename(node, difference.field or ""):
             return True
         is_about_parent = difference.field == PARENT_FIELDS.get(item.kind)
         return is_about_parent and self._has_contested_parent(item, node)
