@@ -290,6 +290,7 @@ def test_commands_show_the_author_of_an_edit_and_an_unchecked_old_value(cli: Com
     node_id = run_json(cli, "history", *branch)[0]["node_id"]
     cli.sandbox.store.update(node_id, {"description": "second"}, branch=cli.branch, account="ada")
     assert "ada at 20" in cli.run("drift", *branch).stdout
+    cli.source({"name": "red", "description": "first"}, on_drift="overwrite")
     planned = cli.plan()
     assert "description (edited in Infrahub by ada at" in cli.run("show", planned["run"]).stdout
 

@@ -158,7 +158,7 @@ async def test_author_of_an_edit_outlasts_the_sync_that_undoes_it(lab: Lab) -> N
     authors = {item.field: item.edit_author for item in drift if item.edit_author}
     assert {name: author.account for name, author in authors.items()} == {"note": "ada", "place": "bob", "tags": "bob"}
 
-    await lab.sync("a", hosts(note="a", mtu=2, place="ams", tags=["red"]))
+    await lab.sync("a", hosts(note="a", mtu=2, place="ams", tags=["red"]), config={"on_drift": "overwrite"})
     assert {change.field: change.edit_author for change in await read_changes(lab)} == authors | {"mtu": None}
     report, row = await read_report_and_last_row(lab)
     assert f"by {authors['note']}, as reported by the plan" in report

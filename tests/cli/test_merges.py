@@ -223,7 +223,8 @@ def test_branch_creates_an_object_that_the_default_branch_has_lost_too(cli: Comm
     store.delete(find_id(store, "a"))
     store.create_branch("later")
 
-    sync(cli, "later", make_tags("a"))
+    request = cli.read(7, *SYNC, "--branch", "later")["held_run"]["run_id"]
+    cli.expect(0, "approve", request, "--reason", "Create it again.")
 
     assert read_tags(store, "later") == {"a": "old"}
 

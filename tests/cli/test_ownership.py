@@ -15,8 +15,8 @@ from tests.support.harness.cli import (
 )
 
 
-def sync_as(cli: CommandLine, source: str, description: str, *options: str) -> str:
-    cli.source(*make_tags("a", description), name=source)
+def sync_as(cli: CommandLine, source: str, description: str, *options: str, on_drift: str | None = None) -> str:
+    cli.source(*make_tags("a", description), name=source, on_drift=on_drift)
     return cli.expect(0, *SYNC, *options)
 
 
@@ -76,10 +76,10 @@ def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
 @pytest.mark.slow
 def test_field_that_is_changed_back_is_a_problem(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
-    sync_as(cli, "tags", "lukewarm")
+    sync_as(cli, "tags", "lukewarm", on_drift="overwrite")
     for is_fourth_write in (False, False, True):
         cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
-        assert ("does not stay" in sync_as(cli, "tags", "lukewarm")) is is_fourth_write
+        assert ("does not stay" in sync_as(cli, "tags", "lukewarm", on_drift="overwrite")) is is_fourth_write
     cli.sandbox.store.update(node, {"description": "edited"}, branch=cli.branch)
     [drift] = cli.read(0, "drift", "--branch", cli.branch)
     assert (drift["status"], drift["current"], drift["repeats"]) == ("changed", "edited", 4)

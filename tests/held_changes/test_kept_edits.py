@@ -122,7 +122,7 @@ async def test_another_value_or_a_lift_asks_again(net: Network, cause: str, poli
 
 
 async def test_changes_that_waited_with_kept_names_and_links_are_applied(net: Network) -> None:
-    edit(net, "sw1", name="mine", tags=[net.find("spare")])
+    edit(net, "sw1", name="mine", tags=[])
     edit(net, "ip", port=net.find("sw3:1"))
     edit(net, CABLE, ends=[net.find("sw1:1"), net.find("sw4:1")])
     net.rows["sw1"] |= {"note": "later", "tags": ["old", "new"]}
@@ -133,7 +133,7 @@ async def test_changes_that_waited_with_kept_names_and_links_are_applied(net: Ne
     await require_left_alone(net)
 
     nodes = net.read()
-    assert nodes["mine"] == {"note": "later", "tags": ["new", "spare"], "ports": ["sw1:1", "sw1:2"], "rack": []}
+    assert nodes["mine"] == {"note": "later", "tags": ["new"], "ports": ["sw1:1", "sw1:2"], "rack": []}
     assert (nodes["ip"]["port"], nodes[CABLE]["ends"]) == (["sw3:1"], ["sw1:1", "sw4:1"])
 
 

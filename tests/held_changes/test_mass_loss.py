@@ -134,4 +134,4 @@ async def test_undoing_different_edits_is_no_loss(lab: Lab) -> None:
     await lab.sync("a", hosts(5))
     for number in range(5):
         lab.edit(f"h{number}", note=f"edit {number}")
-    assert not list_reasons(await lab.plan("a", hosts(5)))
+    assert not list_reasons(await lab.plan("a", hosts(5), config={"on_drift": "overwrite"}))

@@ -187,7 +187,8 @@ async def test_twin_gets_its_plain_name_back_after_a_manual_rename(lab: Lab) -> 
     await lab.sync("a", build_twins(), **QUALIFIED)
     first = lab.find("sw1").id
     lab.edit("sw1", name="typo")
-    await lab.sync("a", build_twins(), **QUALIFIED)
+    options = QUALIFIED | {"config": QUALIFIED.get("config", {}) | {"on_drift": "overwrite"}}
+    await lab.sync("a", build_twins(), **options)
     assert lab.find("sw1").id == first
 
 

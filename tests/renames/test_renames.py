@@ -175,8 +175,11 @@ async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: 
     assert "delete this object in Infrahub" in problem.next_action
 
     lab.pipeline.sandbox.store.delete(lab.find("x-old").id, branch=lab.pipeline.branch)
-    await lab.sync("a", {"Host": {"x-old": {"id": 1}}}, config=TRACKED)
-    await lab.sync("b", {"Host": {"x": {"id": 7}}}, config=TRACKED)
+    for source, hosts in (("a", {"x-old": {"id": 1}}), ("b", {"x": {"id": 7}})):
+        request = await lab.plan(source, {"Host": hosts}, config=TRACKED)
+        assert await lab.apply(request) is ExitCode.APPROVAL_MISSING  # The deletion is a manual edit.
+        await lab.pipeline.decide("plan.approved", request.run_id)
+        await lab.pipeline.drain(request.run_id)
     assert lab.find("x").id != lab.find("x-old").id
 
 

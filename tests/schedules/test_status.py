@@ -79,7 +79,7 @@ async def test_edits_that_the_last_change_has_overwritten_are_counted(site: Inst
     await site.sync()
     site.edit("a", "edited")
     site.cli.sandbox.store.delete(site.find("b"), branch=site.cli.branch)
-    site.write("abcd")
+    site.write("abcd", on_drift="overwrite")
     for _ in range(2):
         assert (await site.sync()).overwritten_edits == 2
     assert "The last change overwrote 2 manual edits" in site.cli.expect(0, "status")

@@ -96,10 +96,11 @@ async def test_page_shows_schedule_runs_and_what_a_request_would_do(site: Instal
 
 @pytest.mark.slow
 async def test_only_the_run_that_overwrote_a_manual_edit_is_marked(site: Installation, operator: Visitor) -> None:
+    site.write(on_drift="overwrite")
     await site.sync()
     site.edit("a", "edited")
     await site.sync()
-    site.write(description="new")
+    site.write(description="new", on_drift="overwrite")
     await site.sync()
 
     runs = (await operator.get("/")).text.partition('id="latest"')[2].partition("</section>")[0]
