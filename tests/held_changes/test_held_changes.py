@@ -344,10 +344,9 @@ async def test_reassigned_id_is_not_trusted_until_it_is_replaced(site: Installat
     await site.app.sync("config.yml")  # The run fails, so b keeps the id that a now has.
     node_of_b = site.find("b")
     site.cli.sandbox.store.delete(site.find("a"), branch=site.cli.branch)
-    request = await site.app.sync("config.yml")
-    assert request.held_run is not None
-    await site.app.approve(request.held_run.run_id, reason="Create it again.")
-    await site.app.wait(request.held_run.run_id)
+    with (site.cli.folder / "config.yml").open("a") as file:
+        file.write("\non_drift: overwrite\n")  # The deletion is to be undone in the pass whose write fails.
+    await site.app.sync("config.yml")
     assert site.find("b") == node_of_b != site.find("a")
 
 

@@ -126,6 +126,7 @@ async def test_manual_edit_is_planned_by_the_sources_that_read_its_field(sources
 
 @pytest.mark.parametrize("is_checked", [False, True], ids=["at once", "after a shortcut"])
 async def test_written_value_that_somebody_sets_back_is_written_again(sources: Sources, is_checked: bool) -> None:
+    sources.settings["net"] = sources.settings["net"] | {"on_drift": "overwrite"}
     await sources.sync("net", sw1={"note": "new"})
     if is_checked:
         assert await sources.list_planning("net") == []

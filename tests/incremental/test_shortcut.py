@@ -191,7 +191,7 @@ async def test_write_between_the_comparison_and_the_plan_is_read(site: Installat
         patched.setattr(shortcut.Shortcut, "_follow_destination", compare_and_edit)
         await site.app.sync("config.yml", PRUNE)
 
-    assert site.read()["a"] == "old"
+    assert (await site.get_status()).state == "waiting"
 
 
 # What ends the shortcut
@@ -225,7 +225,7 @@ async def test_change_during_planning_is_found_by_the_next_pass(site: Installati
         patched.setattr(shortcut.PendingShortcut, "save", edit_and_save)
         await site.sync()
     await site.sync()
-    assert site.read()["a"] == "old"
+    assert (await site.get_status()).state == "waiting"
 
 
 @pytest.mark.slow
@@ -316,9 +316,10 @@ async def test_full_read_is_made_when_it_is_due_or_requested(site: Installation)
     for hours, is_due in ((23, False), (25, True)):
         edit_unseen(site, "a")
         site.context.clock = lambda hours=hours: datetime.now(UTC) + timedelta(hours=hours)  # type: ignore[misc]
-        await site.app.sync("config.yml", PRUNE)
-        assert (site.read()["a"] == "old") == is_due
+        result = await site.app.sync("config.yml", PRUNE)
+        assert (result.held_run is not None) == is_due
 
+    site.edit("a", "old")
     await settle(site)
     assert not await takes_shortcut(site, options=replace(PRUNE, full_extract=True))
     assert await takes_shortcut(site)
@@ -328,14 +329,14 @@ async def test_full_read_is_made_when_it_is_due_or_requested(site: Installation)
 
 
 @pytest.mark.slow
-async def test_change_that_a_plan_has_found_is_applied_by_the_next_pass(site: Installation) -> None:
+async def test_change_that_a_plan_has_found_is_requested_by_the_next_pass(site: Installation) -> None:
     await settle(site)
     edit_unseen(site, "a")
     assert (await site.app.plan("config.yml", PlanOptions(full_extract=True))).has_changes
 
     await site.app.sync("config.yml", PRUNE)
 
-    assert site.read()["a"] == "old"
+    assert (await site.get_status()).state == "waiting"
 
 
 @pytest.mark.slow

@@ -194,6 +194,9 @@ class Backend(Protocol):
     async def release(self, binding: DestinationBinding, run_id: str, checksum: str, reason: str) -> None:
         """Release held changes that need no approver. This never lifts a rejection."""
 
+    async def reject(self, run: Run, reason: str) -> None:
+        """Reject the held changes of a run that needs no approver."""
+
     async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
         """Store the status of a sync."""
 

@@ -19,7 +19,7 @@ from ledger.app.lookup import find_run_binding, list_run_bindings
 from ledger.app.policy import deletes_need_approval
 from ledger.app.producer_backend.interface import PassRecord, SourceStatus, StateQuery
 from ledger.app.producer_backend.state import read_state
-from ledger.app.runs.decisions import approve_plan, describe_outdated_request
+from ledger.app.runs.decisions import approve_plan, describe_outdated_request, reject_plan
 from ledger.app.runs.execution import get_run, load_run, write_or_follow
 from ledger.app.runs.submit import (
     DryRunResult,
@@ -271,6 +271,10 @@ class LocalBackend:
             target=Target(binding.url, binding.branch),
             confirm_lift=lambda _: False,  # Somebody may have rejected the run while the question was open.
         )
+
+    async def reject(self, run: Run, reason: str) -> None:
+        target = Target(binding_id=run.binding_id)
+        await reject_plan(self.context, run.run_id, reason=reason, expected_checksum=run.plan_checksum, target=target)
 
     async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
         ledger = await self.context.get_ledger()

@@ -192,6 +192,10 @@ class RemoteBackend:
     async def release(self, binding: DestinationBinding, run_id: str, checksum: str, reason: str) -> None:
         await self._call("release", object, binding=binding, run_id=run_id, checksum=checksum, reason=reason)
 
+    async def reject(self, run: Run, reason: str) -> None:
+        body = {"reason": reason, "expected_checksum": run.plan_checksum}
+        await self._client.post(f"bindings/{run.binding_id}/runs/{run.run_id}/reject", object, body)
+
     async def record_pass(self, target: SyncTarget, record: PassRecord) -> None:
         binding = DestinationBinding(url=target.url, branch=target.branch)
         await self._call("pass", object, binding=binding, source=target.source, record=record)

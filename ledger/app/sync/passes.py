@@ -40,7 +40,6 @@ from consumers.writer.server import UnknownAddressError
 from ledger.app.apply import commit_plan, wait_for_run
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import Target
-from ledger.app.operator_backend import get_operator_backend
 from ledger.app.planning.inputs import ResolvedSource, Source, check_source, prepare_source, report_warnings
 from ledger.app.planning.review import Review, review_plan
 from ledger.app.policy import has_unrecorded_policy
@@ -608,22 +607,13 @@ class Pass:
             self._preview(review)
         answer = ask(review)
         if answer == "keep":
-            return await self._keep_edits(run)
+            await get_backend(self._committer).reject(run, self.reason or "Kept during sync")
+            return await self._backend.get_run(run.run_id)
         if answer not in (True, "overwrite"):
             return run
         reason = self.reason or "Confirmed during sync"
         await get_backend(self._committer).release(self._binding, run.run_id, run.plan_checksum, reason)
         return await wait_for_run(self.context, run.run_id, self.wait)
-
-    async def _keep_edits(self, run: Run) -> Run:
-        await get_operator_backend(self._committer).reject(
-            run.run_id,
-            reason=self.reason or "Kept during sync",
-            only=(),
-            expected_checksum=run.plan_checksum,
-            target=Target(self._binding.url, self._binding.branch),
-        )
-        return await self._backend.get_run(run.run_id)
 
     # Step 6: a failed replacement
 
