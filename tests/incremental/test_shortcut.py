@@ -189,9 +189,9 @@ async def test_write_between_the_comparison_and_the_plan_is_read(site: Installat
 
     with pytest.MonkeyPatch.context() as patched:
         patched.setattr(shortcut.Shortcut, "_follow_destination", compare_and_edit)
-        await site.app.sync("config.yml", PRUNE)
+        result = await site.app.sync("config.yml", PRUNE)
 
-    assert (await site.get_status()).state == "waiting"
+    assert result.held_run is not None
 
 
 # What ends the shortcut
@@ -334,9 +334,9 @@ async def test_change_that_a_plan_has_found_is_requested_by_the_next_pass(site: 
     edit_unseen(site, "a")
     assert (await site.app.plan("config.yml", PlanOptions(full_extract=True))).has_changes
 
-    await site.app.sync("config.yml", PRUNE)
+    result = await site.app.sync("config.yml", PRUNE)
 
-    assert (await site.get_status()).state == "waiting"
+    assert result.held_run is not None
 
 
 @pytest.mark.slow

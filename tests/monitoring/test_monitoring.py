@@ -95,7 +95,7 @@ async def test_unclear_write_is_critical_until_its_run_is_replaced(site: Install
     resumed = await site.app.wait(await site.app.resume(run.run_id))
     assert (resumed.status, await count_writes_in_doubt(site)) == ("refused", 1)
 
-    site.write("a", description)
+    site.write("a", description, on_drift="overwrite")
     await site.sync()
 
     run = await site.app.get_run(run.run_id)

@@ -250,6 +250,18 @@ def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: Command
     assert producer.read(0, "runs", "show", held["run_id"])["deleted"] == 11
 
 
+def test_manual_edit_is_kept_at_a_terminal(producer: CommandLine) -> None:
+    producer.sync()
+    node_id = producer.read(0, "history", "--branch", producer.branch)[0]["node_id"]
+    producer.sandbox.store.update(node_id, {"description": "mine"}, branch=producer.branch)
+
+    arguments = ["sync", "--config-file", "config.yml"]
+    kept = run_main(arguments, cwd=producer.folder, env=producer.environment, stdin="keep\n", terminal=True)
+
+    assert kept.returncode == 0, kept.stderr
+    assert producer.sync()["plan"]["omissions"]["kept_edits"] == 1
+
+
 def test_write_with_an_unknown_outcome_is_checked_before_the_next_plan(producer: CommandLine) -> None:
     # After a dropped connection, the worker would continue the run by itself, and race with the plan.
     producer.sandbox.faults.add(FaultRule(branch=producer.branch, answer=FaultAnswer.UNAUTHORISED_401, write=True))
