@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import fields
+from dataclasses import fields, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -57,7 +57,11 @@ async def plan(loaded: LoadedConfiguration, destination: FakeDestination, root: 
 
 def netbox(day: str = "day0") -> LoadedConfiguration:
     """Load the NetBox demo configuration for ``day0`` or ``day1``."""
-    return load_configuration(NETBOX, source_settings={"directory": f"../netbox-demo-data/{day}"})
+    loaded = load_configuration(NETBOX, source_settings={"directory": f"../netbox-demo-data/{day}"})
+    if day == "day0":
+        return loaded
+    # These plans have no ledger to say that the values which day 1 clears came from day 0.
+    return replace(loaded, config=loaded.config.model_copy(update={"on_drift": "overwrite"}))
 
 
 def library() -> LoadedConfiguration:
