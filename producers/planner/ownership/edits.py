@@ -25,6 +25,7 @@ from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from ledger.core.schema import Relationship
+from ledger.infrahub.composition import Composition
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.rules import ObjectOwnership
@@ -71,6 +72,7 @@ class EditFinder:
         self._nodes = context.destination.nodes
         self._matches = matches
         self._adoptions = Adoptions(context, matches)
+        self._composition = Composition(context.schema)
         self._get_baseline = lru_cache(context.claims.get_baseline)  # A list asks once for each of its peers.
 
     def find_value_edit(self, node: NodeRecord, name: str, wanted: Any) -> Edit:
@@ -107,7 +109,9 @@ class EditFinder:
         node, peer, reverse = change.node, change.peer, change.reverse
         if change.is_added or node is None:
             return False
-        if _is_limited(self._context.schema.kinds[node.kind].relationships[change.name]):
+        end = self._context.schema.kinds[node.kind].relationships[change.name]
+        # The schema library does not limit the ends of a cable.
+        if _is_limited(end) or self._composition.has_cable_ends(node.kind, change.name):
             if not change.empties:
                 return False
             # Only a peer's row could still fill this end, so the index is needless unless the other end is mapped.
