@@ -62,7 +62,8 @@ async def test_none_clears_a_field_and_warns_if_it_replaces_a_value(tmp_path: Pa
     for column, warnings in (("note", 1), ("cleaned", 0)):
         transforms = [{"field": column, "expression": "{{ none if note == 'n/a' else note }}"}]
         tags = entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description", column))
-        run = await plan(write_config(tmp_path, rows, [tags | {"transforms": transforms}]), destination, tmp_path)
+        mirror = write_config(tmp_path, rows, [tags | {"transforms": transforms}], on_drift="overwrite")
+        run = await plan(mirror, destination, tmp_path)
         assert operations(run)[0].payload == {"name": "t", "description": None}
         assert sum("clears note in 1 row" in warning for warning in run.warnings) == warnings
 

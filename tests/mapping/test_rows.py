@@ -64,7 +64,7 @@ async def test_null_is_planned_and_absent_field_is_omitted(tmp_path: Path) -> No
             {"id": 4, "name": "bare"},
         ]
     }
-    run = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [TAGS], on_drift="overwrite"), destination, tmp_path)
     payloads = {op.identity["name"]: (op.action, op.payload) for op in operations(run)}
     assert payloads == {
         "cleared": ("update", {"name": "cleared", "description": None}),
@@ -81,7 +81,7 @@ async def test_blank_text_clears_a_value_but_does_not_differ_from_null(tmp_path:
     for name, value in (("a", "x"), ("b", None), ("c", "")):
         destination.add("BuiltinTag", name=name, description=value)
     rows: Rows = {"tags": [{"id": n, "name": n, "description": v} for n, v in (("a", ""), ("b", ""), ("c", None))]}
-    run = await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)
+    run = await plan(write_config(tmp_path, rows, [TAGS], on_drift="overwrite"), destination, tmp_path)
     assert [item.payload for item in operations(run)] == [{"name": "a", "description": None}]
     destination.apply(operations(run))
     assert (await plan(write_config(tmp_path, rows, [TAGS]), destination, tmp_path)).counts["none"] == 3

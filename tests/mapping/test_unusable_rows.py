@@ -53,5 +53,6 @@ async def test_transform_does_not_turn_a_missing_column_into_a_blank(
     full = write_config(tmp_path, {"tags": [{"name": "a", "facts": {"text": "x"}}]}, mapping)
     destination.apply(operations(await plan(full, destination, tmp_path)))
 
-    later = write_config(tmp_path, {"tags": [{"name": "a", **cells}]}, mapping)
+    # There is no ledger to say that the source has supplied the value, so only a mirror would clear it.
+    later = write_config(tmp_path, {"tags": [{"name": "a", **cells}]}, mapping, on_drift="overwrite")
     assert bool(operations(await plan(later, destination, tmp_path))) is is_cleared

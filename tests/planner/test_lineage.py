@@ -30,9 +30,10 @@ ROWS: dict[str, list[dict[str, Any]]] = {
 NOC, OPS = Account(id="id-noc", name="noc"), Account(id="id-ops", name="ops")
 
 
-async def plan_with(destination: FakeDestination, folder: Path, **settings: Any) -> Plan:
+async def plan_with(destination: FakeDestination, folder: Path, on_drift: str = "hold", **settings: Any) -> Plan:
     destination.groups = {"noc", "ops"}
-    loaded = write_config(folder, ROWS, MAPPING, destination={"name": "infrahub", "settings": settings})
+    table = {"name": "infrahub", "settings": settings}
+    loaded = write_config(folder, ROWS, MAPPING, destination=table, on_drift=on_drift)
     return await plan(loaded, destination, folder)
 
 
@@ -91,7 +92,7 @@ async def test_review_marks_overwritten_values_of_other_owners(
         Protection(site.id, "tags", kept.id, OPS),
         Protection(site.id, "tags", removed.id, NOC),
     ]
-    saved = read_saved_plan((await plan_with(destination, tmp_path, **settings)).run_dir)
+    saved = read_saved_plan((await plan_with(destination, tmp_path, on_drift="overwrite", **settings)).run_dir)
     assert destination.protection_requests == [{site.id: ["facility", "tags"]}]
     (resource,) = build_review_document(saved, kind="LocationSite")["resources"]
     changes = resource["changes"]

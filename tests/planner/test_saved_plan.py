@@ -177,7 +177,7 @@ async def test_coverage_has_one_line_per_resource(tmp_path: Path) -> None:
         "facility": ("before", "new"),
         "tags": (
             [{"identity": {"name": "old"}, "peer_kind": "BuiltinTag"}],
-            [{"identity": {"name": "t1"}, "peer_kind": "BuiltinTag"}],
+            [{"identity": {"name": name}, "peer_kind": "BuiltinTag"} for name in ("old", "t1")],
         ),
     }
     assert update.entry is not None
@@ -279,7 +279,8 @@ async def test_plan_after_apply_is_empty(tmp_path: Path) -> None:
     second_run = await plan(loaded, destination, tmp_path)
     assert second_run.manifest.operations_count == 0
     assert (second_run.run_dir / "plan" / "operations.jsonl").read_bytes() == b""
-    assert second_run.counts["none"] == 5
+    assert second_run.counts["none"] == 4
+    assert _read_coverage(second_run)["s"].disposition == "left_alone"  # It keeps the tag that no source supplied.
 
 
 @pytest.mark.rules("G12")
