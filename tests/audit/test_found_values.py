@@ -294,7 +294,7 @@ async def test_deleted_cable_has_no_found_ends(net: Network) -> None:
     cable_id = net.find("patch")
     edit(net, "patch", ends=[net.find("sw1:1"), net.find("sw3:1")])
     del net.rows["c1"]
-    await net.sync()
+    await net.approve(await net.sync())  # The delete takes the end that a person has moved.
     assert "patch" not in net.read()
 
     [history] = await net.app.history(cable_id)

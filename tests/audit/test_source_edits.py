@@ -171,7 +171,8 @@ async def test_edit_during_a_pass_is_named_once_and_for_its_own_value(sync: Sync
         assert await sync.read_authors() == {"bob": ["note"], "max": ["mtu"]}
     sync.lab.edit("a", mtu=9)
 
-    assert await sync.read_authors() == {}
+    [repair] = [line for line in load_plan_artifact((await sync.plan()).run_dir).coverage or () if line.differences]
+    assert not repair.source_edits
 
 
 async def test_cleared_choice_has_its_author_even_if_it_equalled_the_default_and_a_peer_has_changed(sync: Sync) -> None:

@@ -336,6 +336,7 @@ async def test_deleted_peer_of_a_link_that_both_ends_require_is_explained(lab: L
     lab.edit("s", units=[lab.pipeline.add("LabUnit", name=name, stack=stack) for name in "uv"])
     await load(lab, {"Unit": {"u": {}, "v": {}}})
     options: dict[str, Any] = {"prune_adopted": True, "settings": {"units": {"reference": "LabUnit"}}}
+    options["config"] = {"on_drift": "overwrite"}  # Otherwise the list keeps the unit that no source has supplied.
     with pytest.raises(PlanRefusedError, match=r"LabUnit 'v' .* can be neither deleted nor unlinked first"):
         await prune(lab, {"Stack": {"s": {"units": ["u"]}}, "Unit": {"u": {}}}, **options)
 

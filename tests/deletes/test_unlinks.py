@@ -195,7 +195,7 @@ async def test_rejection_keeps_the_links_while_everything_else_syncs(net: Networ
         result = await net.sync()
         assert net.read() == expected
         assert (result.held_run, list(result.plan.findings)) == (None, [])
-    assert {line.disposition for line in read_lines(result).values()} == {"rejected"}
+    assert {line.disposition for line in read_lines(result).values()} == {"left_alone"}
     assert await net.list_drift() == []
 
     await net.app.approve(get_request(request), reason="Right after all.", confirm_lift=lambda _: True)
@@ -265,14 +265,14 @@ async def test_object_with_an_optional_link_to_a_switch_is_spared_with_it(net: N
 
 
 @slow
-async def test_switch_is_spared_with_its_rack_even_if_that_link_is_optional(net: Network) -> None:
+async def test_switch_of_a_kept_rack_is_asked_about_again_even_if_that_link_is_optional(net: Network) -> None:
     net.add_racks("sw1", lists_devices=False)
     await net.sync()
     before = net.read()
     net.delete("r1", "sw1")
     await net.reject(await net.sync(), "r1")
 
-    assert (await net.sync()).held_run is None
+    assert (await net.sync()).held_run is not None
     assert net.read() == before
 
 
@@ -295,7 +295,7 @@ async def test_rejected_mass_loss_starts_no_grace_period_for_addresses_and_cable
 
 @slow
 @pytest.mark.parametrize(("rejected", "dropped_later"), [("sw1:1", "ip"), ("c1", "sw1")])
-async def test_later_delete_takes_no_link_from_a_spared_port_or_cable(
+async def test_later_delete_waits_if_it_takes_a_link_from_a_kept_port_or_cable(
     net: Network, rejected: str, dropped_later: str
 ) -> None:
     before = net.read()
@@ -303,7 +303,10 @@ async def test_later_delete_takes_no_link_from_a_spared_port_or_cable(
     await net.reject(await net.sync())
     net.delete(dropped_later, hold=False)
 
-    assert (await net.sync()).held_run is None
+    request = (await net.sync()).held_run
+    assert request is not None
+    assert request.approval is not None
+    assert any(hold.kept_by for hold in request.approval.request.holds)
     assert net.read() == before
 
 

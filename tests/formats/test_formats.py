@@ -203,6 +203,7 @@ async def test_recorded_rejection_by_name_keeps_parts_and_used_objects(
     await migrate(empty_dsn)
 
     async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.projections.catch_up()  # A migration can empty them.
         nodes = await ledger.history.list_nodes([1], await ledger.history.list_written_node_ids(1))
         histories = await list_histories(ledger, 1, nodes)
 

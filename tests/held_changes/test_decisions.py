@@ -122,6 +122,7 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
         await expect(page.locator("[data-live]")).to_have_count(0)
 
         await window.open(f"/bindings/1/runs/{run}/review")
-        await expect(page.get_by_role("row").filter(has_text="rejected")).to_have_count(1)
+        await expect(page.get_by_role("row").filter(has_text="kept")).to_have_count(1)
+        await expect(page.get_by_role("row").filter(has_text="deleted")).to_have_count(1)
         await window.require_clean()
     assert site.read() == {"a": "new", "b": "new", "c": "new", "d": "old"}

@@ -24,6 +24,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.app.sync import shortcut
 from ledger.app.sync.passes import SyncResult
 from ledger.app.sync.schedules import declare_sync, trigger_sync
+from ledger.app.sync.status import get_sync
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
@@ -198,7 +199,7 @@ async def test_write_between_the_comparison_and_the_plan_is_read(site: Installat
 
 
 @pytest.mark.slow
-async def test_change_of_either_side_is_applied(site: Installation) -> None:
+async def test_change_of_either_side_is_noticed(site: Installation) -> None:
     await settle(site)
     path = site.cli.folder / "data/tags.jsonl"
     times = path.stat()
@@ -209,7 +210,7 @@ async def test_change_of_either_side_is_applied(site: Installation) -> None:
 
     site.edit("a", "by hand")
     assert not await takes_shortcut(site)
-    assert site.read()["a"] == "new"
+    assert (await get_sync(site.context, "tags")).state == "waiting"
 
 
 @pytest.mark.slow
