@@ -36,7 +36,7 @@ async def lab(server: RunningSandbox, tmp_path: Path) -> Lab:
     await lab.apply(await lab.plan("cmdb", HOSTS))
     for name in "ab":
         lab.edit(name, note="edited")
-    await lab.pipeline.commit(await lab.plan("cmdb", HOSTS))
+    await lab.pipeline.commit(await lab.plan("cmdb", HOSTS, config={"on_drift": "overwrite"}))
     return lab
 
 
