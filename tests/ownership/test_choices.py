@@ -149,6 +149,7 @@ async def test_choice_follows_a_renamed_field(tmp_path: Path) -> None:
         await disagree(lab)
         await choose(lab, "b")
         change_schema(lab, community="1")
+        lab.edit("h", community="a")  # A real rename takes the value along.
         assert (await lab.sync("b", host(community="b"))).conflicts == {"chosen": 1}
         assert (await lab.plan("a", host(community="a"))).conflicts == {"overruled": 1}
         assert await list_choosers(lab) == [("h", "community", "ada")]
