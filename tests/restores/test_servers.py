@@ -85,6 +85,25 @@ async def test_repair_clears_restored_values_that_the_source_has_cleared_since(
     assert site.read() == dict.fromkeys("ab")
 
 
+async def test_repair_does_not_store_a_typed_password(site: Installation, store: SandboxStore) -> None:
+    password = "Vx7-made-up-41"
+    await sync(site, "ab")
+    site.edit("a", f"iLO password: {password}")
+    backup = store.back_up()
+    for _ in range(2):  # The second pass reads the update times that show the restore.
+        await sync(site, "ab", "new")
+    store.restore(backup)
+
+    held = await sync(site, "ab", "new")
+    await repair(site, held)
+    await sync(site, "ab", "new")
+
+    plan_files = [path for path in held.plan.run_dir.rglob("*") if path.is_file()]
+    assert plan_files
+    assert not any(password.encode() in path.read_bytes() for path in plan_files)
+    assert site.read() == {"a": f"iLO password: {password}", "b": "new"}
+
+
 async def test_each_restore_is_repaired_by_one_decision(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abcd")
     backup = store.back_up()

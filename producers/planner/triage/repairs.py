@@ -25,6 +25,7 @@ from producers.planner.ownership.edits import EditFinder
 from producers.planner.triage.guards import build_repair_hold
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan
+from producers.planner.typed_secrets import is_typed_secret
 
 
 def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanContent:
@@ -43,6 +44,9 @@ def record_unrepaired_values(wanted: WantedPlan, queue: QueueReport) -> PlanCont
         node, target = context.destination.nodes[node_id], get_node_target(NodeId(node_id))
         change = changes.get(target) or Change(target, node.kind, holds=[hold])
         unwritten = _find_own_fields(context, node, mapped) - change.observed.keys()
+        for name, value in node.values.items():  # The ledger would keep a password for ever, even as a baseline.
+            if name in unwritten and is_typed_secret(context, node.kind, node_id, name, value):
+                unwritten.remove(name)
         edited = edits.find_edited_values(node, unwritten)
         if edited.fields:
             record = change.claim or restate_claim(context, node)
