@@ -158,10 +158,8 @@ class History:
         stated, inventory = source.build_statement(), source.build_inventory()
         log.info("%s plans %s, force=%s", name, inventory, force)
         ownership = replace(await self.lab.read_ownership(), precedence=self.pipeline.precedence)
-        config: dict[str, Any] = {"track_renames": name != "c"}
-        if any((host, "note") in model.edited for host in HOSTS):
-            # By default, a blank spares an entered note. That depends on baselines, which the model lacks.
-            config["on_drift"] = "overwrite"
+        # The model overwrites manual edits. Protecting them depends on baselines, which it lacks.
+        config = {"track_renames": name != "c", "on_drift": "overwrite"}
         run = await self.lab.plan(name, inventory, config=config, ownership=ownership, force_conflicts=force)
         conflicts = model.find_open_conflicts(name, stated)
         assert run.conflicts.get("forced" if force else "open", 0) == len(conflicts)

@@ -87,7 +87,9 @@ async def plan(pipeline: Pipeline, inventory: Inventory, *, ordered: bool = Fals
     }
     mapping = [item for item in MAPPING if item["mapping"] in inventory]
     order = [item["name"] for item in mapping] if ordered else []
-    return await pipeline.plan_loaded(write_config(pipeline.folder, rows, mapping, order=order), **options)
+    # These plans do not read the ledger, so only a mirror removes what an earlier plan has written.
+    loaded = write_config(pipeline.folder, rows, mapping, order=order, on_drift="overwrite")
+    return await pipeline.plan_loaded(loaded, **options)
 
 
 def read_lines(run: Plan, action: str) -> list[CoverageLine]:
