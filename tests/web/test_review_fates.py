@@ -90,6 +90,16 @@ async def test_nothing_is_shown_as_kept_after_the_rejection_is_lifted(net: Netwo
     assert await read_fates(approver, path) == {"spare": "not deleted"}
 
 
+async def test_lifted_rejection_links_to_the_request_that_asks_again(net: Network, approver: Visitor) -> None:
+    await net.sync()
+    path = await request_deletes(net, "spare")
+    await decide(net, approver, path, "reject")
+    await decide(net, approver, path, "lift")
+    follow_up = await request_follow_up(net)
+    assert await read_fates(approver, path) == {"spare": "asked about again"}
+    assert f'<a href="{follow_up}">See that request' in (await approver.get(path)).text
+
+
 async def test_approval_deletes_nothing_while_a_hidden_group_is_ticked(net: Network, approver: Visitor) -> None:
     await net.sync()
     path = await request_deletes(net, "sw1", "sw3", "c1", "ip")

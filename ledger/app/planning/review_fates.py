@@ -28,7 +28,10 @@ async def add_fates(ledger: Ledger, run: Run, changes: Sequence[ObjectChange]) -
         return
     targets = [change.target for change in changes if change.target]
     rejected = await _select_rejected(ledger, run.binding_id, approval, targets)
-    elsewhere = await _trace_other_changes(ledger, run, approval) if approval.rejection.targets else {}
+    # Tracing reads other plans, which is needless while the rejection covers every change on the page.
+    elsewhere = {}
+    if approval.rejection.targets or not rejected.issuperset(targets):
+        elsewhere = await _trace_other_changes(ledger, run, approval)
     deleted = await _select_deleted(ledger, run.binding_id, changes)
 
     for change in changes:
@@ -71,7 +74,7 @@ async def _select_deleted(ledger: Ledger, binding_id: int, changes: Sequence[Obj
 
 
 async def _trace_other_changes(ledger: Ledger, run: Run, approval: Approval) -> dict[str, Fate]:
-    """Return the fates of the changes that a rejection by name does not cover. Later entries replace earlier ones."""
+    """Return the fates of the changes that a rejection does not cover. Later entries replace earlier ones."""
     approvals, binding_id = ledger.approvals, run.binding_id
     fates: dict[str, Fate] = {}
 
