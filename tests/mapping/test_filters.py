@@ -226,6 +226,21 @@ async def test_filter_that_needs_a_value_under_a_missing_heading_gives_no_plan(
     assert "restore the column" in finding.next_action.lower()
 
 
+async def test_has_value_needs_its_heading_unless_the_link_to_the_objects_reads_that_column(tmp_path: Path) -> None:
+    async def plan_without(heading: str) -> None:
+        headings = [name for name in ("Site", "Tag", "Owner") if name != heading]
+        (tmp_path / "sites.csv").write_text(f"{','.join(headings)}\nams,core\n")
+        filters = [{"field": name, "operation": "has_value"} for name in ("Tag", "Owner")]
+        tags = entry("BuiltinTag", "sites", ["name"], mapped("name", "Tag"), filters=filters)
+        sites = entry("LocationSite", "sites", ["name"], mapped("name", "Site"), mapped("tags", "Tag", "BuiltinTag"))
+        source = {"name": "csv", "settings": {"directory": str(tmp_path)}}
+        await plan(write_config(tmp_path, {}, [tags, sites], source=source), FakeDestination(), tmp_path)
+
+    await plan_without("Tag")
+    with pytest.raises(PlanRefusedError, match="has Owner"):
+        await plan_without("Owner")
+
+
 @pytest.mark.parametrize("operation", ["is_empty", "has_no_value"])
 async def test_filter_that_selects_blanks_accepts_a_missing_heading(tmp_path: Path, operation: str) -> None:
     assert await select_from_sheet(tmp_path, [["name", "Cabinet"], ["a", "R1"]], "Rack", operation) == {"a"}

@@ -111,7 +111,7 @@ async def test_waiting_update_outlasts_a_conflict_only_if_it_is_forced(lab: Docu
             return await ledger.approvals.list_waiting_changes(lab.pipeline.binding_id, "git")
 
     ours: Inventory = {"Host": {"h": {"note": "ours"}}}
-    await lab.sync("git", {"Host": {"h": {}}})
+    await lab.sync("git", {"Host": {"h": {"note": None}}})
     waiting = await request()
     await lab.sync("other", {"Host": {"h": {"note": "theirs"}}})
     assert (await lab.plan("git", ours, waiting=waiting)).manifest.withdraws
@@ -157,12 +157,13 @@ async def test_dependents_of_a_rejected_create_are_skipped(lab: DocumentLab) -> 
 
 
 @pytest.mark.slow
-async def test_site_of_a_rejected_mass_delete_stays_and_names_a_kept_host(lab: DocumentLab) -> None:
+async def test_site_of_a_rejected_mass_delete_waits_and_names_a_kept_host(lab: DocumentLab) -> None:
     rest: Inventory = {"Site": {"s": {}}, "Host": {"i": {"site": None}}}
     await lab.sync("git", {"Site": {"s": {}}, "Host": {"g": {"site": "s"}, "h": {"site": "s"}} | rest["Host"]})
     rejected = await reject(lab, await lab.plan("git", rest, prune=True))
-    skips = get_skips(await lab.plan("git", rest | {"Site": {}}, rejected=rejected, **PRUNE))
-    assert "kept LabHost" in skips["s"]
+    run = await lab.plan("git", rest | {"Site": {}}, rejected=rejected, **PRUNE)
+    [hold] = [hold for hold in run.holds if hold.kept_by]
+    assert "LabHost 'g'" in hold.reason
 
 
 @pytest.mark.slow

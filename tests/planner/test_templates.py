@@ -198,6 +198,7 @@ async def test_object_is_not_created_from_a_template_whose_write_is_impossible(l
     fields = [mapped("template_name", "name"), mapped("ports", reference="TemplateLabPort")]
     mapping = [HOSTS, entry("TemplateLabHost", "templates", ["template_name"], *fields)]
     rows: Rows = {"hosts": [{"name": "h", "template": "t"}], "templates": [{"name": "t", "ports": []}]}
+    lab.pipeline.config = {"on_drift": "overwrite"}  # Otherwise the empty list keeps the template's ports.
     run = await lab.pipeline.plan(rows, mapping, continue_on_error=True)
     assert (run.counts["create"], run.findings[0].held_back) == (0, 1)
 

@@ -83,6 +83,7 @@ DIFFERENT: list[tuple[str, Any, Any]] = [
 @pytest.mark.slow
 async def test_only_real_differences_become_updates(pipeline: Pipeline) -> None:
     cases = [*DIFFERENT, *EQUIVALENT]
+    pipeline.config = {"on_drift": "overwrite"}  # These plans do not read the ledger, so only a mirror clears a value.
     await pipeline.converge(devices(*({field: old} for field, old, _ in cases)), [TAGS, SITES, DEVICES])
     changed = await pipeline.converge(devices(*({field: new} for field, _, new in cases)), [TAGS, SITES, DEVICES])
     assert {(item.action, item.identity["name"]) for item in changed} == {

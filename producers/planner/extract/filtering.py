@@ -155,18 +155,15 @@ def _needs_heading(mapping: CompiledMapping, entry: EntryMapping, condition: Com
 
 
 def _selects_peers(mapping: CompiledMapping, entry: EntryMapping, path: ColumnPath) -> bool:
-    """Return whether an entry makes objects that its own sheet links to, and a column names such objects."""
-    siblings = [other for other in mapping.entries if other.row_set == entry.row_set]
-    made_kinds = {other.kind for other in siblings}
-    is_linked = names_peers = False
-    for other in siblings:
+    """Return whether other entries of the same sheet link to an entry's objects by a column."""
+    for other in mapping.entries:
+        if other is entry or other.row_set != entry.row_set:
+            continue
+        peer_kinds = mapping.kinds[other.kind].peer_kinds
         for mapped in other.fields:
-            peer_kinds = mapping.kinds[other.kind].peer_kinds.get(mapped.name, ())
-            if other is not entry and entry.kind in peer_kinds:
-                is_linked = True
-            if path in mapped.input_paths and not made_kinds.isdisjoint(peer_kinds):
-                names_peers = True
-    return is_linked and names_peers
+            if path in mapped.input_paths and entry.kind in peer_kinds.get(mapped.name, ()):
+                return True
+    return False
 
 
 class _FilterCheck:

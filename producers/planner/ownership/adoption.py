@@ -25,7 +25,11 @@ class Adoptions:
 
     def may_overwrite(self, node: NodeRecord) -> bool:
         """Return whether a differing value of an adopted node is an ordinary update."""
-        return self._is_first_sync(node.kind) or self._is_template_copy(node)
+        if self._is_first_sync(node.kind):
+            return True
+        # Any other component of a new object is created by an upsert, which finds the template's copy by itself.
+        needs_second_pass = self._context.schema.kinds[node.kind].keyed_by_constraint_alone
+        return needs_second_pass and self._is_template_copy(node)
 
     def _is_first_sync(self, kind: str) -> bool:
         """Return whether the first sync is still under way. It ends with the first applied plan of the whole source."""
