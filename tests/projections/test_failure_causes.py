@@ -89,7 +89,9 @@ async def test_upgrade_fills_in_the_same_causes(empty_dsn: str, tmp_path: Path) 
         for position, (outcome, body) in enumerate(outcomes, start=1):
             await admin.execute(INSERT_OUTCOME, position, outcome, json.dumps(body))
 
-        await migrate(empty_dsn)
+        [upgrade] = (get_sql_dir() / "migrations").glob("0033_*.sql")  # A later one empties the table.
+        shutil.copy(upgrade, tmp_path)
+        await migrate(empty_dsn, folder=tmp_path)
 
         causes = await admin.fetchval("select array_agg(cause order by position) from ledger.operation")
     assert causes == [*(cause for cause, _ in CASES), "no_response", None]
