@@ -46,7 +46,7 @@ def get_only_changes(run: Plan) -> Plan:
     """Return the held plan of a pass. A safe plan may come first only to record that the mapping has changed."""
     if run.held is None:
         return run
-    assert run.operations_count == 0
+    assert run.counts["create"] + run.counts["update"] + run.deletes_count == 0
     assert run.claims_count == 0
     return run.held
 
@@ -508,7 +508,7 @@ async def plan_unwritten_rename(lab: Lab, inventory: Inventory) -> Plan:
     await lab.sync("a", {"Host": {}}, config=TRACKED)
     run = await lab.plan("a", inventory, config=TRACKED)
     assert list_causes(run) == ["reassigned_ids"]
-    return run
+    return get_only_changes(run)
 
 
 @pytest.mark.slow

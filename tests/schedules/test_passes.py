@@ -178,7 +178,7 @@ async def test_status_says_why_run_was_refused(site: Installation) -> None:
 
 
 @pytest.mark.slow
-async def test_rejected_mass_delete_counts_while_the_sync_prunes(site: Installation) -> None:
+async def test_rejected_mass_delete_needs_attention_whether_or_not_the_sync_prunes(site: Installation) -> None:
     await site.sync()
     site.write("a")
     run = str((await site.sync()).waiting_run)
@@ -186,7 +186,7 @@ async def test_rejected_mass_delete_counts_while_the_sync_prunes(site: Installat
     await site.app.reject(run, reason="in use", token=token)
     assert (await site.get_status()).state == "rejected"
     assert (await site.sync()).state == "rejected"
-    assert (await site.sync(prune=False)).state == "in_sync"
+    assert (await site.sync(prune=False)).state == "rejected"
 
 
 @pytest.mark.slow

@@ -144,9 +144,9 @@ async def test_controls_return_to_the_page(site: Installation, operator: Visitor
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("names", "is_kept"), [("ab", True), ("a", False)], ids=["one delete", "mass delete"])
+@pytest.mark.parametrize(("names", "needs_attention"), [("ab", False), ("a", True)], ids=["one delete", "mass delete"])
 async def test_status_and_overview_agree_whether_a_rejection_needs_attention(
-    site: Installation, operator: Visitor, names: str, is_kept: bool
+    site: Installation, operator: Visitor, names: str, needs_attention: bool
 ) -> None:
     await site.sync()
     site.write(names)
@@ -157,9 +157,10 @@ async def test_status_and_overview_agree_whether_a_rejection_needs_attention(
     await site.sync()
 
     tasks, _, notes = site.cli.expect(0, "status").partition("Notes:")
-    assert (run_id in tasks, run_id in notes) == (not is_kept, is_kept)
-    assert ("rejected" in await read_attention(operator)) is not is_kept
-    assert ("1 object kept" if is_kept else "has rejected changes") in (await operator.get("/")).text
+    assert run_id in notes  # Either rejection keeps its objects.
+    assert (run_id in tasks) is needs_attention
+    assert ("rejected" in await read_attention(operator)) is needs_attention
+    assert ("has rejected changes" if needs_attention else "1 object kept") in (await operator.get("/")).text
     assert f"{run_id}/review" in (await operator.get(PAGE)).text
 
 
