@@ -105,19 +105,24 @@ async def _cause_trouble(lab: Lab) -> dict[str, str]:
     hosts = {name: _build_row("first") for name in ("sw1", "sw2", "sw3", "sw4")}
     rivals = {name: _build_row("rival") for name in ("sw1", "sw4")}
     runs = {}
+    # The secrets must reach the ledger, and overwrite the typed ones, so that the pages have something to mask.
+    unguarded: dict[str, Any] = {
+        "config": {"on_drift": "overwrite"},
+        "settings": {"context": {"refuse_secrets": False}},
+    }
 
     async def sync(situation: str, *, edited: str = "", **options: Any) -> None:
-        plan = await lab.plan("netbox", {"Host": hosts}, prune=True, **options)
+        plan = await lab.plan("netbox", {"Host": hosts}, prune=True, **unguarded, **options)
         if edited:
             lab.edit(edited, **_build_row("typed"))
         await pipeline.apply(plan, policy=Policy(allow_deletes=True), ledger_position=len(pipeline.log))
         runs[situation] = plan.run_id
 
-    overtaken = await lab.plan("cmdb", {"Host": rivals})
+    overtaken = await lab.plan("cmdb", {"Host": rivals}, **unguarded)
     await sync("created")
     await pipeline.apply(overtaken)
     runs["overtaken"] = overtaken.run_id
-    runs["conflict"] = (await lab.sync("cmdb", {"Host": rivals})).run_id
+    runs["conflict"] = (await lab.sync("cmdb", {"Host": rivals}, **unguarded)).run_id
 
     hosts["sw2"] = _build_row("second")
     await sync("stale", edited="sw2")

@@ -192,7 +192,8 @@ async def test_equal_plan_makes_no_second_request_unless_observed_values_differ(
     assert get_states(lab, first, second) == ["waiting", "superseded"]
     assert len(lab.pipeline.events("approval.requested")) == 1
     lab.pipeline.sandbox.store.update(lab.find("a").id, {"note": "by hand"}, branch=lab.pipeline.branch)
-    assert get_states(lab, first, await submit(lab, hosts(a="2"))) == ["waiting", "waiting"]
+    third = await submit(lab, hosts(a="2"), config={"on_drift": "overwrite"})
+    assert get_states(lab, first, third) == ["waiting", "waiting"]
 
 
 @pytest.mark.slow
