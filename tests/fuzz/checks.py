@@ -32,7 +32,7 @@ from tests.fuzz.nodes import (
     list_row_facts,
 )
 from tests.fuzz.reviews import Key, Review, ShownFields
-from tests.support.kept_objects import KeptObjects
+from tests.support.kept_objects import KeptObjects, find_parts, find_referents
 from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts
 
 _MIN_LARGE_PRUNE = 5
@@ -187,6 +187,7 @@ class Checks:
         for node_id in dropped:
             if before[node_id].row_id in self._reentered or before[node_id].values.get("label") in labels:
                 reentered.add(node_id)
+        needed = self._find_peers_of_unsynced_switches(source, before) | self._find_peers_linked_by_hand(before)
         facts = PassFacts(
             existing=own,
             left=dropped - reentered,
@@ -196,7 +197,7 @@ class Checks:
             prunes=True,
             kept=self._kept.listed,
             rejected=requests.rejected,
-            needed=self._find_peers_of_unsynced_switches(source, before) | self._find_peers_linked_by_hand(before),
+            needed=needed | _find_cabled_to(needed, dropped, before),
             has_older_request=requests.has_older_request,
         )
         for node_id, detail in iter_false_verdicts(facts, plans):
@@ -543,6 +544,19 @@ def _find_taken_along(removed: Set[str], deleted: Nodes) -> set[str]:
                 if name == "device":
                     takes[node_id].add(peer_id)
     return find_reachable(takes, removed)
+
+
+def _find_cabled_to(staying: Set[str], dropped: Set[str], nodes: Nodes) -> set[str]:
+    """Return the dropped switches that a cable of a staying switch blocks, with their parts and what these refer to."""
+    links = {node_id: node.links for node_id, node in nodes.items()}
+    switches = {node_id for node_id in staying if nodes[node_id].kind == DEVICE}
+    blocked: set[str] = set()
+    while True:
+        cables = {node_id for node_id in find_parts(switches | blocked, links) if nodes[node_id].kind == CABLE}
+        ends = {node_id for node_id in find_referents(cables, links) & dropped if nodes[node_id].kind == DEVICE}
+        if ends <= blocked:
+            return find_referents(find_parts(blocked, links), links)
+        blocked |= ends
 
 
 def _find_topmost_parent(node: Node, nodes: Nodes) -> Node:
