@@ -547,10 +547,13 @@ def _find_taken_along(removed: Set[str], deleted: Nodes) -> set[str]:
 
 
 def _find_cabled_to(staying: Set[str], dropped: Set[str], nodes: Nodes) -> set[str]:
-    """Return the dropped switches that a cable of a staying switch blocks, with their parts and what these refer to."""
+    """Return the dropped switches that a staying cable blocks, with their parts and what these refer to.
+
+    A cable stays if a switch at one of its ends does, or if a person has plugged it into one of the ``staying`` ports.
+    """
     links = {node_id: node.links for node_id, node in nodes.items()}
     switches = {node_id for node_id in staying if nodes[node_id].kind == DEVICE}
-    blocked: set[str] = set()
+    blocked = {node_id for node_id in find_referents(staying, links) & dropped if nodes[node_id].kind == DEVICE}
     while True:
         cables = {node_id for node_id in find_parts(switches | blocked, links) if nodes[node_id].kind == CABLE}
         ends = {node_id for node_id in find_referents(cables, links) & dropped if nodes[node_id].kind == DEVICE}
