@@ -169,6 +169,7 @@ class _KnownObject:
         claimants: The sources that map the object.
         orphan_of: The last source that mapped the object, if no source maps it now.
         unstated_peers: The peers in its baselines to which no source states a link.
+        edited_fields: The fields without a baseline in which the last pass of a source has found an edit.
     """
 
     id: str
@@ -181,6 +182,7 @@ class _KnownObject:
     claimants: Sequence[str] = ()
     orphan_of: str | None = None
     unstated_peers: Sequence[str] = ()
+    edited_fields: Sequence[str] = ()
 
     @property
     def reference(self) -> dict[str, Any]:
@@ -250,6 +252,7 @@ async def _add_edits_found_by_passes(
             baseline=baseline,
             fields=sorted(added_fields.union(item.fields)),
             owners=dict.fromkeys(added_fields, source) | item.owners,
+            edited_fields=[*item.edited_fields, *edited.fields],
         )
 
 
@@ -718,7 +721,7 @@ class _Comparison:
         peer_ids = {peer.id for peer in peers}
         if self.links.matches(end, peer_ids):
             return True
-        if name not in observed.many or name not in item.writes:
+        if name not in observed.many or name not in item.writes or name in item.edited_fields:
             return False
         return self.links.matches(end, peer_ids - self._find_unclaimed_peers(end, item.writes[name], peers))
 

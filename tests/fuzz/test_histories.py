@@ -111,6 +111,15 @@ async def test_cable_that_was_moved_by_hand_does_not_get_a_third_end(campaign: C
     assert result.failures == []
 
 
+@pytest.mark.slow
+async def test_drift_lists_an_added_tag_after_a_write_has_removed_the_last_tag_of_the_source(
+    campaign: Campaign,
+) -> None:
+    result = await campaign.run(parse_steps("recreate 120 30; hand_toggle_tag 190 30 7; pass east; approve"))
+    assert result.failures == []
+    assert result.situations["kept value"] == 1
+
+
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:
     failure = Failure("a pass completes", "", site=None)
     needed = parse_steps("delete 110 10; pass east")

@@ -5,6 +5,7 @@ object, and every mapping entry of the object's kind maps the field. Only the pl
 
 * The entry for switches maps ``serial``, but the entry for printers does not. A person enters the serial of sw1.
 * A person has created sw2, and the source's first claim on sw2 waits for a decision.
+* A write has removed the source's last tag from sw3, and has repeated a tag that a person had added.
 
 The pass reports these fields, and ``drift`` compares them too.
 """
@@ -47,6 +48,7 @@ def _list_kept_edits_unknown_to_drift(context: PlanningContext, computed: Comput
         node = context.destination.nodes.get(node_id)
         if node is None:  # A new object has left a moved peer alone. The baseline is on the peer's end.
             continue
-        if not context.claims.is_mapped(node_id) or name not in mapped_by_all_rows.get(node.kind, ()):
+        is_expected_empty = context.claims.is_mapped(node_id) and name in mapped_by_all_rows.get(node.kind, ())
+        if not is_expected_empty or name in node.many:
             edits.append((node_id, name))
     return edits
