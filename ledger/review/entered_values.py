@@ -48,8 +48,9 @@ def list_entered_values(delete: Resource) -> list[EnteredValue]:
 
 def print_entered_values(printer: Printer, resources: Sequence[Resource], *, detail: bool) -> None:
     """Print the entered values that the plan deletes."""
+    deletes_with_entered_values = [resource for resource in resources if resource.line and resource.line.entered]
     values = []
-    for delete in sort_deletes(resource for resource in resources if resource.line and resource.line.entered):
+    for delete in sort_deletes(deletes_with_entered_values):
         values += list_entered_values(delete)
     listed = values if detail else values[:MAX_LISTED_VALUES]
     lines = [Text(f"* {value.describe()}") for value in listed]

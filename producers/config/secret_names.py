@@ -115,10 +115,11 @@ def _iter_secret_members(value: Any, name: str) -> Iterator[tuple[str, Any]]:
 
 
 def _iter_own_secret_members(item: Mapping[str, Any], parent_key: str) -> Iterator[tuple[str, Any]]:
-    if suspects := [key for key in item if may_be_secret(key)]:
+    possible_secret_keys = [key for key in item if may_be_secret(key)]
+    if possible_secret_keys:
         # One neighbour is enough. Searching all of them for each key would take quadratic time.
         snmp_neighbours = [name for name in (parent_key, *item) if _SNMP_COLUMN.search(name.lower())][:1]
-        for key in suspects:
+        for key in possible_secret_keys:
             if is_secret_column(key, [item[key]], snmp_neighbours):
                 yield key, item[key]
     macro = item.get("macro")  # Zabbix has pairs such as {"macro": "{$SNMP_COMMUNITY}", "value": "public"}.
