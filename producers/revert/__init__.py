@@ -13,4 +13,7 @@ these steps:
 
 ``planning`` runs these steps, and ``model`` defines their shared types. ``ownership`` looks up the past and present
 owners of each field.
+
+A *partial revert* undoes only some changes, such as those of one ticket. After step 1, ``selection`` takes the other
+changes out of the run, and ``rewind`` does the same for the ownership. The remaining steps work as before.
 """

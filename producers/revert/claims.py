@@ -16,13 +16,13 @@ the revert restores the earlier baseline too. The restored value is then recogni
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from typing import Any
 
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.releases import add_values, select_matching_baseline, subtract_values
 from ledger.ownership.rules import ObjectOwnership
-from ledger.plan.canonical import same_bytes
+from ledger.plan.canonical import Identity, same_bytes
 from ledger.plan.claims import Claim, ClaimChange, FoundValues, Restoration, keep_hashes, merge_claims
 from ledger.plan.coverage import FieldConflict
 from ledger.plan.describe import is_reference
@@ -95,11 +95,10 @@ def _claim_existing(
 ) -> ClaimChange | None:
     """Undo the run's changes to a claim, but not later ones. Return None if nothing would differ."""
     before, after, now = history.get_versions(node)
-    claim = merge_claims(
-        base=_translate_claim(history, after, create_ids),
-        preferred=_translate_claim(history, now, create_ids),
-        other=_translate_claim(history, before, create_ids),
-    )
+    base, present = _translate_claim(history, after, create_ids), _translate_claim(history, now, create_ids)
+    claim = merge_claims(base=base, preferred=present, other=_translate_claim(history, before, create_ids))
+    if history.is_limited or present.identity != base.identity:  # Otherwise the whole identity returns.
+        claim = claim.model_copy(update={"identity": _merge_identity(history, node)})
     owners = history.find_owners_to_restore(node)
     released = _find_values_to_protect(history, node, claim, create_ids)
     is_same_claim = same_bytes(dict(claim), dict(now.claims.get(history.source, Claim())))
@@ -113,6 +112,33 @@ def _claim_existing(
         released=released,
     )
     return _build_change(history, node, node.id, claim, restoration)
+
+
+def _merge_identity(history: OwnershipHistory, node: PeerPointer, visited: Set[str] = frozenset()) -> Identity | None:
+    """Return the identity that the source claims for an object after the revert, deciding each field by itself.
+
+    Suppose that a run has renamed a switch and its port. Undoing either rename changes only a part of the port's
+    identity. ``visited`` has the ids of the objects whose identities contain this one.
+    """
+    before, after, now = (owned.claims.get(history.source, Claim()) for owned in history.get_versions(node))
+    merged = merge_claims(base=after, preferred=now, other=before)
+    if merged.identity is None:
+        return None
+    old_identity, written_identity = before.identity or {}, after.identity or {}
+    identity = dict(merged.identity)
+    for name, value in merged.identity.items():
+        if name in old_identity and same_bytes(value, written_identity.get(name)):
+            identity[name] = old_identity[name]
+
+    for name, peer_id in merged.links.items():
+        reference = identity.get(name)
+        if reference is None or not is_reference(reference) or peer_id in visited:
+            continue
+        peer = history.get_current_node(reference["peer_kind"], peer_id)
+        peer_identity = _merge_identity(history, peer, {*visited, node.id})
+        if peer_identity is not None and peer_identity.keys() == reference["identity"].keys():
+            identity[name] = {**reference, "identity": peer_identity}
+    return identity
 
 
 def _find_former_baselines(context: RevertContext, write: DeclaredObject, create_ids: _CreateIds) -> FoundValues | None:

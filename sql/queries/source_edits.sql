@@ -12,13 +12,18 @@ with first_run as (
         (select run_id from ledger.run
          where url in (select url from ledger.binding where id = any ($1)) and source = $2 and started_at is not null
          order by committed_at limit 1)) as run_id
+), undone as materialized (
+    select reverted.run_id, reverted.started_at, revert.run_id as revert_id, revert.last_outcome_at as reverted_at
+    from ledger.run revert
+    join ledger.run reverted on reverted.run_id = revert.reverts collate "C"
+    where revert.binding_id = any ($1) and revert.source = $2 and revert.reverts is not null and revert.applied > 0
 ), last_write as materialized (
     select wanted.key, coalesce(w.run_id, (select run_id from first_run)) as run_id
     from unnest($3::text[]) as wanted (key)
     left join lateral (
         select run_id
         from (
-            select distinct w.recorded_at, w.run_id
+            select distinct w.recorded_at, w.run_id, w.node_id
             from (
                 select wanted.key as node_id
                 union
@@ -35,6 +40,14 @@ with first_run as (
         ) own
         -- A revert runs under the name of the source, but has not read it.
         where not exists (select from ledger.run where run_id = own.run_id and reverts is not null offset 0)
+          -- An undone edit may still be in the source, and then needs its author again. So a reverted run does not
+          -- count. Neither does a write between that run and a revert of the node, which would hide the edit too.
+          and not exists (
+              select from undone
+              where own.recorded_at between undone.started_at and undone.reverted_at
+                and (own.run_id = undone.run_id or exists (
+                    select from ledger.field_write
+                    where binding_id = any ($1) and node_id = own.node_id and run_id = undone.revert_id offset 0)))
         limit 1
     ) w on true
 )

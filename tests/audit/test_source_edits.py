@@ -506,7 +506,7 @@ def test_revert_has_no_authors_and_hides_none(cli: CommandLine) -> None:
 
     [history] = cli.read(0, "history", "ams", "--branch", cli.branch)
     users = [[edit["user"] for edit in item["source_edits"]] for item in history["entries"]]
-    assert users == [["bob"], [], ["ada"], []]
+    assert users == [["ada", "bob"], [], ["ada"], []]
 
 
 def add_transform(folder: Path) -> None:

@@ -13,7 +13,7 @@ from ledger.projections.run_tables import _COLUMNS, _DETAILS, encode_runs
 NOT_STORED = {
     "command_state", "open_commands", "writer", "in_flight", "served", "freeze", "branch_binding_id", "plan_stored",
     "is_replaced", "replaced_by", "successor", "applied_operations", "skipped_delete_operations", "review_url",
-    "already_finished",
+    "already_finished", "reverted_by",
 }
 """The fields that are filled in whenever a run is read."""
 # fmt: on

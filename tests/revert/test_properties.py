@@ -3,15 +3,23 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
+from copy import deepcopy
 from random import Random
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
+from ledger.app.planning.revert_selection import select_fields
+from ledger.core.errors import UsageError
 from producers.planner.result import Plan
 from tests.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import destroy, reconcile
 from tests.support.harness.lab import Inventory
+
+SEEDS = range(int(os.environ.get("REVERT_SEEDS", "4")))
+KINDS = ("LabCampus", "LabTag", "LabHost", "LabPort", "LabCable")
 
 
 def draw_inventory(random: Random) -> Inventory:
@@ -61,7 +69,7 @@ async def plan_document(lab: RevertLab, random: Random) -> Plan:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(os.environ.get("REVERT_SEEDS", "4"))))
+@pytest.mark.parametrize("seed", SEEDS)
 async def test_revert_restores_earlier_state(lab: RevertLab, seed: int) -> None:
     random, plan = Random(seed), plan_document if seed % 2 else plan_mapping
     first = await lab.execute(await plan(lab, random))
@@ -75,3 +83,54 @@ async def test_revert_restores_earlier_state(lab: RevertLab, seed: int) -> None:
     assert (await lab.plan_revert(run)).manifest.operations_count == 0
     assert list_reasons(await lab.revert(first)) == []
     assert lab.pipeline.content() == []
+
+
+async def revert_random_part(lab: RevertLab, run: Plan, random: Random) -> None:
+    """Undo about half of a run's fields, as tickets could divide them. Draw again if the selection is refused."""
+
+    async def select_at_random(*arguments: Any) -> tuple[dict[str, set[str]], list[str]]:
+        all_fields, _ = await select_fields(*arguments)
+        selected = {}
+        for node_key, names in all_fields.items():
+            if drawn := {name for name in sorted(names) if random.random() < 0.4}:
+                selected[node_key] = drawn
+        return selected, []
+
+    with patch("ledger.app.planning.revert.select_fields", select_at_random):
+        for _ in range(20):
+            with suppress(UsageError):
+                await lab.revert(run, *KINDS)
+                return
+    pytest.fail("Every selection was refused.")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS)
+async def test_revert_in_parts_equals_revert_of_the_whole_run(lab: RevertLab, seed: int) -> None:
+    random, plan = Random(seed), plan_document if seed % 2 else plan_mapping
+    await lab.execute(await plan(lab, random))
+    before = await lab.dump()  # The previous test shows that the whole revert restores this.
+    run = await lab.execute(await plan(lab, random))
+
+    for _ in range(1 + seed // 2 % 2):
+        await revert_random_part(lab, run, random)
+        assert await lab.list_drift() == []
+
+    assert list_reasons(await lab.revert(run)) == []
+    assert await lab.dump() == before
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", SEEDS[: len(SEEDS) // 2])
+async def test_uncorrected_source_repeats_a_reverted_part_without_a_question(lab: RevertLab, seed: int) -> None:
+    random = Random(seed)
+    await lab.execute(await plan_mapping(lab, random))
+    same_source = deepcopy(random)
+    run = await lab.execute(await plan_mapping(lab, random))
+    after = lab.pipeline.content()
+    await revert_random_part(lab, run, random)
+
+    repeated = await lab.execute(await plan_mapping(lab, same_source))
+
+    assert not repeated.manifest.holds
+    assert lab.pipeline.content() == after

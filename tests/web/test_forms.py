@@ -145,6 +145,23 @@ async def control_schedule(session: Session) -> None:
     assert (await session.site.get_status()).triggered
 
 
+@submits("_revert_part.html", "_revert_part.html")
+async def plan_partial_reverts(session: Session) -> None:
+    page, path = session.page, f"/bindings/1/runs/{session.update}"
+    await session.window.open(path)
+    await session.window.require_accessible()
+    await session.submit("sw2 LabDevice", "--only=LabDevice sw2")
+    await expect(page.locator("#list")).not_to_contain_text("sw1")
+
+    await session.window.open(path)
+    await session.submit("Plan this part…", "Nothing is selected", status=422)
+    await page.get_by_label("Object or kind").fill("sw9")
+    await session.submit("Plan this part…", "No revert was planned", status=404)
+    await expect(page.get_by_label("Object or kind")).to_have_value("sw9")
+    await page.get_by_label("Object or kind").fill("sw1")
+    await session.submit("Plan this part…", "--only=sw1")
+
+
 @submits("_run.html", "_commit_form.html", "stop.html", "resume.html")
 async def revert_with_a_stop(session: Session) -> None:
     page, app = session.page, session.site.app
@@ -230,7 +247,7 @@ async def test_every_form_works_in_a_browser(context: Context, cli: CommandLine,
             net.add("ports", f"{switch}:{number}", device=switch)
     net.write()
     await site.sync()
-    net.rows["sw1"]["note"] = "second"
+    net.rows["sw1"]["note"] = net.rows["sw2"]["note"] = "second"
     update = (await net.sync()).plan.run.rpartition("/")[2]
 
     async with (

@@ -13,8 +13,10 @@ from fastapi import APIRouter, Query, Request
 from pydantic import AfterValidator, Field
 from starlette.responses import Response
 
+from ledger.app.planning.revert_offers import list_offers
 from ledger.app.reports.bindings import describe_binding
 from ledger.app.reports.headlines import describe_runs
+from ledger.app.tokens import Permission
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.run import STORED_STATUSES, OutcomeName, RunStatus, format_policy
 from ledger.store.runs import OperationFilter, RunFilter
@@ -119,6 +121,12 @@ async def show_run(
     keeps_outline = is_refresh(request) and query.has_outline and run.is_pending  # The plan does not change.
     if run.plan_stored and not keeps_outline:
         outline = await service.reviews.get_outline(run, LISTED_CHANGES)
+    offers = None
+    if run.is_revertible and service.commands and caller.has(Permission.OPERATE):
+        offers = await list_offers(service.ledger, run)
+    reverts = []
+    if run.reverted_by:  # They are on another branch if this run has been merged.
+        reverts = await service.ledger.runs.list_all(RunFilter(run_ids=run.reverted_by), limit=None)
     return render(
         request,
         "run.html",
@@ -131,6 +139,8 @@ async def show_run(
         policy=format_policy(run.policy),
         submitted=query.submitted if is_queued else None,
         outline=outline,
+        offers=offers,
+        reverts=reverts,
     )
 
 

@@ -1,0 +1,72 @@
+"""The dashboard's forms that plan the revert of a run, or of a part of it. Nothing is written until it is committed."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from fastapi import APIRouter, Form, Request
+from pydantic import BaseModel
+from starlette.responses import RedirectResponse, Response
+
+from ledger.app.destinations import Target
+from ledger.app.planning.revert import plan_revert
+from ledger.app.planning.revert_filter import RevertFilter
+from ledger.app.planning.revert_offers import list_offers
+from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
+from ledger.web.dashboard.commands import render_form
+from ledger.web.parameters import RUN_PATH, BindingId, RunId, Text
+from ledger.web.service import Service, WebService
+
+router = APIRouter(dependencies=[CAN_OPERATE], route_class=PageRoute)
+
+
+class PartForm(BaseModel):
+    """The fields that select a part of a run. Browsers send the empty fields too."""
+
+    only: Text = ""
+    only_reason: Text = ""
+    only_actor: Text = ""
+
+    def to_filter(self) -> RevertFilter:
+        """Return the filter. Raise ``UsageError`` if all fields are empty, which would select the whole run."""
+        term = self.only.strip()
+        where = RevertFilter([term] if term else [], self.only_reason.strip() or None, self.only_actor.strip() or None)
+        if not where.is_partial:
+            raise UsageError("Nothing is selected.", next_action="enter a ticket, a person or an object")
+        return where
+
+
+@router.post(RUN_PATH + "/revert", dependencies=[CSRF_CHECK])
+async def revert_run(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
+    """Save the plan that undoes a whole run, and show its review."""
+    return await _plan_and_show(service, request, binding_id, run_id, RevertFilter())
+
+
+@router.post(RUN_PATH + "/revert-part", dependencies=[CSRF_CHECK])
+async def revert_part(
+    request: Request, service: Service, binding_id: BindingId, run_id: RunId, form: Annotated[PartForm, Form()]
+) -> Response:
+    """Save the plan that undoes the selected changes, and show its review. After an error, show the form again."""
+    service.require_writable()
+    run = await service.get_run(binding_id, run_id)
+    try:
+        return await _plan_and_show(service, request, binding_id, run_id, form.to_filter())
+    except ApplyLedgerError as exc:
+        return render_form(
+            request,
+            "revert_part.html",
+            title=f"Revert a part of {run_id}",
+            current="/runs",
+            error=exc,
+            entered=form.model_dump(),
+            run=run,
+            offers=await list_offers(service.ledger, run),
+        )
+
+
+async def _plan_and_show(
+    service: WebService, request: Request, binding_id: int, run_id: str, where: RevertFilter
+) -> Response:
+    plan = await plan_revert(service.act_as(get_caller(request)), run_id, Target(binding_id=binding_id), where)
+    return RedirectResponse(f"/plans/{plan.run}", status_code=303)
