@@ -249,6 +249,19 @@ def test_merged_run_is_reverted_on_the_default_branch_apart_from_drift(cli: Comm
     assert read_tags(store) == {"a": "old", "b": "edited"}
 
 
+def test_part_of_a_merged_run_is_reverted_on_the_default_branch(cli: CommandLine, store: SandboxStore) -> None:
+    sync(cli, "main", make_tags("ab"))
+    store.create_branch("week")
+    run_id = sync(cli, "week", make_tags("ab", "new"))
+    store.merge_branch("week")
+
+    revert = cli.read(0, "revert", run_id, "--only", "a")
+    cli.expect(0, "apply", *reviewed(revert))
+
+    assert read_tags(store) == {"a": "old", "b": "new"}
+    assert cli.read(0, "runs", "show", run_id)["reverted_by"] == [revert["run"].rpartition("/")[2]]
+
+
 def test_revert_on_a_branch_leaves_out_keys_that_were_taken_after_the_fork(
     cli: CommandLine, store: SandboxStore
 ) -> None:

@@ -289,6 +289,8 @@ async def test_python_api_works_with_a_token(service: Service, team: RemoteTeam,
         assert [entry.run_id for entry in history.entries] == [team.applied]
         plan = await app.revert(team.applied)
         assert (await app.review(plan.run)).origin.reverts == team.applied
+        part = await app.revert(team.applied, only=["x", "BuiltinTag"])
+        assert part.manifest.only == ["--only=x", "--only=BuiltinTag"]
 
 
 def test_client_of_another_version_is_told_both_versions(
