@@ -24,14 +24,15 @@ class Inventory:
     """A source whose endpoints are counted at once, and read when they are first needed. The I/O is blocking.
 
     ``on_row`` is called for each row that is read. An endpoint that the catalog maps only on request is neither counted
-    nor read, unless it is among the ``requested`` ones, in any spelling. With ``markers``, which are the cells of a
-    file that mean "unknown", texts are trimmed.
+    nor read, unless it is among the ``requested`` ones, in any spelling. The same applies to the sheets of the
+    workbooks beside CSV files. With ``markers``, which are the cells of a file that mean "unknown", texts are trimmed.
 
     Attributes:
         counts: The number of objects in each endpoint that the source lists, or 0 if the source cannot tell.
         unreadable: The error for each endpoint that could not be read, usually for lack of a permission.
         yields_text: Whether every value is text, as in a CSV file.
         has_files: Whether the endpoints are files, of which nothing is known in advance.
+        sheets: The endpoints that are sheets of the workbooks beside CSV files.
         csv_folder: The source, if it reads a whole folder of CSV files.
 
     Raises:
@@ -53,6 +54,7 @@ class Inventory:
         self.yields_text: bool = getattr(source, "YIELDS_TEXT", False)
         self.reads_files: bool = getattr(source, "READS_FILES", False)
         self.has_files = not catalog.tables
+        self.sheets = source.list_sheets() if isinstance(source, CsvSource) else []
         self.csv_folder = source if isinstance(source, CsvSource) and source.reads_folder else None
         self._source = source
         self._on_row = on_row
@@ -70,7 +72,10 @@ class Inventory:
 
     def awaits_request(self, endpoint: str) -> bool:
         """Return whether an endpoint is left out only because the user has not asked for it."""
-        return self.catalog.is_on_request(endpoint) and normalize_endpoint(endpoint) not in self._requested
+        return self._is_on_request(endpoint) and normalize_endpoint(endpoint) not in self._requested
+
+    def _is_on_request(self, endpoint: str) -> bool:
+        return self.catalog.is_on_request(endpoint) or endpoint in self.sheets
 
     def _count(self, endpoint: str) -> None:
         try:
@@ -147,9 +152,7 @@ class Inventory:
 
     def list_on_request(self) -> list[str]:
         """Return the endpoints that the user can ask for, or has asked for."""
-        return [
-            name for name in self._endpoints if self.catalog.is_on_request(name) and self.catalog.is_inventory(name)
-        ]
+        return [name for name in self._endpoints if self._is_on_request(name) and self.catalog.is_inventory(name)]
 
     def count_offered(self) -> dict[str, int]:
         """Count the rows of each endpoint that awaits a request, if it has any.

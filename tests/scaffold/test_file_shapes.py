@@ -61,3 +61,33 @@ def test_report_explains_the_name_of_a_directory_of_hosts(trial: Trial) -> None:
 
     output = trial.run("init", "--source", "json", "--source-setting", "directory=.")
     assert "the folder's files" in output
+
+
+def save_workbook(path: Path, title: str, *names: str) -> None:
+    workbook = Workbook()
+    sheet = workbook.create_sheet(title)
+    for name in ("Name", *names):
+        sheet.append([name])
+    workbook.save(path)
+
+
+def test_workbooks_beside_csv_files_join_their_sync(trial: Trial) -> None:
+    trial.serve_kinds(kind("Device"), kind("Site"), kind("Tenant"))
+    save_workbook(trial.folder / "kit.xlsx", "Devices", "sw1")
+    save_workbook(trial.folder / "Sites.xlsx", "Sites", "Stale")
+    (trial.folder / "sites.csv").write_text("Name\nOslo\n")
+    (trial.folder / "broken.xlsx").write_text("Name")
+
+    output = " ".join(trial.run("init", ".").split())
+    assert "Sites.xlsx is skipped" in output
+    assert "Cannot read broken.xlsx" in output
+    assert trial.list_creates("AcmeDevice") == {"sw1": {}}
+    assert trial.list_creates("AcmeSite") == {"Oslo": {}}
+
+    save_workbook(trial.folder / "crm.xlsx", "Tenants", "Retail")
+    output = trial.run("init", "--update")
+    assert "Nothing is new." in output
+    assert "--add crm/Tenants" in output
+    trial.run("init", "--update", "--add", "crm/Tenants")
+    assert trial.list_creates("AcmeTenant") == {"Retail": {}}
+    assert "Nothing is new." in trial.run("init", "--update")

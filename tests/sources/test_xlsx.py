@@ -12,7 +12,7 @@ import pytest
 from openpyxl import Workbook
 
 from producers.errors import PlanRefusedError, SourceUnreadableError
-from producers.sources.files import XlsxSource
+from producers.sources.files import CsvSource, XlsxSource
 from tests.sources.reading import open_files
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config
@@ -147,3 +147,22 @@ def test_partial_or_encrypted_file_is_listed_and_refused(tmp_path: Path, start: 
     [endpoint] = source.list_endpoints()
     with pytest.raises(SourceUnreadableError, match=message):
         source.count(endpoint)
+
+
+def test_csv_source_notices_an_edit_of_a_mapped_workbook(tmp_path: Path) -> None:
+    (tmp_path / "assets.xlsx").write_bytes(SAVED.read_bytes())
+    source = open_files(CsvSource, tmp_path)
+    revision = source.read_revision(["assets/Devices"])
+    assert list(source.rows("assets/Devices")) == list(open_files(XlsxSource, tmp_path).rows("assets/Devices"))
+
+    Workbook().save(tmp_path / "assets.xlsx")
+    assert source.read_revision(["assets/Devices"]) != revision
+
+
+@pytest.mark.parametrize("endpoint", ["assets", "assets/Devices"])
+def test_workbook_never_replaces_a_missing_csv_file(tmp_path: Path, endpoint: str) -> None:
+    (tmp_path / "assets.xlsx").write_bytes(SAVED.read_bytes())
+    if "/" in endpoint:
+        (tmp_path / "assets").mkdir()
+    with pytest.raises(SourceUnreadableError, match=rf"{endpoint}\.csv does not exist"):
+        open_files(CsvSource, tmp_path).count(endpoint)
