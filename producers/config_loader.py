@@ -9,7 +9,9 @@ from typing import Any
 
 import yaml
 from pydantic import TypeAdapter, ValidationError
+from yaml.reader import ReaderError
 
+from ledger.core.decoding import UndecodableTextError, read_text_file
 from ledger.core.errors import ConfigurationError, Finding, UsageError
 from ledger.core.secret_names import is_secret_name
 from ledger.events.commit import SourceName
@@ -23,7 +25,7 @@ from producers.config.checks import (
 )
 from producers.config.model import LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, protect_settings
-from producers.config.yaml_loader import parse_yaml
+from producers.config.yaml_loader import describe_control_character, parse_yaml
 from producers.errors import PlanRefusedError
 
 OVERRIDES_KEY = "apply_ledger"
@@ -42,11 +44,14 @@ def read_yaml_document(path: Path) -> dict[str, Any]:
         ConfigurationError: The file is missing, unreadable, invalid YAML, or not a mapping with string keys.
     """
     try:
-        document = parse_yaml(path.read_text(encoding="utf-8"))
+        text = read_text_file(path)
+        document = parse_yaml(text)
     except OSError as exc:
         raise _build_unreadable_error(path, exc.strerror or type(exc).__name__) from exc
-    except UnicodeDecodeError as exc:
-        raise _build_unreadable_error(path, "it is not UTF-8 text") from exc
+    except UndecodableTextError as exc:
+        raise _build_unreadable_error(path, str(exc), "save the file as UTF-8") from exc
+    except ReaderError:
+        raise _build_unreadable_error(path, describe_control_character(text)) from None
     except yaml.MarkedYAMLError as exc:
         raise _build_unreadable_error(path, _describe_yaml_error(exc)) from None
     except (yaml.YAMLError, ValueError):
@@ -68,10 +73,10 @@ def _describe_yaml_error(error: yaml.MarkedYAMLError) -> str:
     return f"{error.problem} in line {mark.line + 1}"
 
 
-def _build_unreadable_error(path: Path, reason: str) -> ConfigurationError:
-    return ConfigurationError(
-        f"Cannot read the configuration file {path}: {reason}.", next_action="check the path and the file"
-    )
+def _build_unreadable_error(
+    path: Path, reason: str, next_action: str = "check the path and the file"
+) -> ConfigurationError:
+    return ConfigurationError(f"Cannot read the configuration file {path}: {reason}.", next_action=next_action)
 
 
 def load_configuration(path: Path, *, source_settings: Mapping[str, str] | None = None) -> LoadedConfiguration:
@@ -115,7 +120,7 @@ def read_sync_name(path: Path) -> str | None:
     try:
         if not path.is_file():  # Reading a pipe would block.
             return None
-        line = _NAME_LINE.search(path.read_text(encoding="utf-8"))
+        line = _NAME_LINE.search(read_text_file(path))
         document = yaml.safe_load(line[0]) if line else read_yaml_document(path)
         return TypeAdapter(SourceName).validate_python(document.get("name"))
     except (OSError, ValueError, yaml.YAMLError, ConfigurationError):
@@ -135,7 +140,7 @@ def list_configurations(directory: Path) -> dict[Path, str]:
 
 def _has_mapping(path: Path) -> bool:
     """Tell a configuration from other files with a ``name``, such as that of Compose, even if it has a mistake."""
-    return b"schema_mapping" in path.read_bytes()
+    return "schema_mapping" in read_text_file(path)
 
 
 def find_configuration(directory: Path, name: str) -> Path:

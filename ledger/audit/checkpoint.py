@@ -22,6 +22,7 @@ from pydantic import ValidationError
 from ledger.audit.keys import KeyFolder, PublicKey
 from ledger.audit.witness import Witness, format_folder_name, get_signed_head, list_saved_heads
 from ledger.core.cancellation import wait_unless_stopped
+from ledger.core.decoding import UndecodableTextError, read_text_file
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
 from ledger.database.log import BindingRow
 from ledger.events.catalog import Checkpoint, StoredEvent, new_event
@@ -93,10 +94,10 @@ def read_checkpoint(path: Path) -> Checkpoint:
     """
     next_action = "use an unchanged file that `apply-ledger checkpoint publish` wrote"
     try:
-        return Checkpoint.model_validate_json(path.read_bytes())
+        return Checkpoint.model_validate_json(read_text_file(path))
     except OSError as exc:
         raise UsageError(f"Cannot read {path}: {exc.strerror}.", next_action=next_action) from exc
-    except ValidationError:
+    except (UndecodableTextError, ValidationError):
         raise MalformedCheckpointError(f"The file {path} is not a checkpoint.", next_action=next_action) from None
 
 

@@ -18,6 +18,7 @@ from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey, Ed25519PublicKey
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat, load_pem_private_key
 
+from ledger.core.decoding import UndecodableTextError, read_text_file
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError
 from ledger.plan.files import translate_write_errors, write_durably
 
@@ -143,7 +144,7 @@ class KeyFolder:
         if path.stat().st_mode & 0o077:
             raise ConfigurationError(f"Other users can access the key {path}.", next_action=f"run `chmod 600 {path}`")
         try:
-            key = load_pem_private_key(pem, password=None)
+            key = load_pem_private_key(pem.encode(), password=None)
         except (ValueError, TypeError, UnsupportedAlgorithm):
             key = None
         if not isinstance(key, Ed25519PrivateKey) or key.public_key().public_bytes_raw() != public_key.data:
@@ -162,11 +163,13 @@ class KeyFolder:
 
 
 def _read_public_key(path: Path) -> PublicKey:
-    return PublicKey.parse(_read_key_file(path).decode(errors="replace"), subject=f"The public key in {path}")
+    return PublicKey.parse(_read_key_file(path), subject=f"The public key in {path}")
 
 
-def _read_key_file(path: Path) -> bytes:
+def _read_key_file(path: Path) -> str:
     try:
-        return path.read_bytes()
+        return read_text_file(path)
+    except UndecodableTextError as exc:
+        raise ConfigurationError(f"Cannot read the key file {path}: {exc}.", next_action="restore the file") from exc
     except OSError as exc:
         raise ConfigurationError(f"Cannot read the key file {path}: {exc.strerror}.", next_action=_LIST_KEYS) from exc

@@ -32,6 +32,7 @@ import structlog
 from pydantic import AwareDatetime, BaseModel, Field
 
 from ledger.core.binding import DestinationBinding
+from ledger.core.decoding import read_text_file
 from ledger.core.errors import ApplyLedgerError
 from ledger.database.errors import LedgerPermissionError
 from ledger.events.catalog import Checkpoint
@@ -241,6 +242,6 @@ def _read_receipt(path: Path) -> KnownHead | None:
 
 def _read_checkpoint(path: Path) -> KnownHead | None:
     try:
-        return replace(get_signed_head(Checkpoint.model_validate_json(path.read_bytes())), path=path)
+        return replace(get_signed_head(Checkpoint.model_validate_json(read_text_file(path))), path=path)
     except (OSError, ValueError):  # The signer reports this. It must not stop the writers.
         return None

@@ -12,6 +12,7 @@ from typing import Any
 import yaml
 from pydantic import BaseModel, model_validator
 
+from ledger.core.decoding import read_text_file
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import DestinationSchema, Kind
 from producers.config.generated import find_extension_path
@@ -132,7 +133,7 @@ class SchemaExtension:
     @cached_property
     def _definitions(self) -> list[_KindDefinition]:
         try:
-            document = parse_yaml(self.path.read_text(encoding="utf-8"))
+            document = parse_yaml(read_text_file(self.path))
             stated = []
             for item in (*(document.get("generics") or ()), *(document.get("nodes") or ())):
                 stated.append({**item, "kind": item["namespace"] + item["name"]})

@@ -18,6 +18,7 @@ from typing import Any
 
 import yaml
 from yaml.constructor import ConstructorError, SafeConstructor
+from yaml.reader import Reader
 
 from ledger.core.secret_names import is_secret_name
 
@@ -47,6 +48,13 @@ def parse_yaml(text: str) -> Any:
         return yaml.load(text, Loader=_PythonLoader)  # noqa: S506  It has a SafeConstructor.
     except (RecursionError, ValueError, OverflowError):
         raise yaml.YAMLError("The text is nested too deeply, or has an invalid escape sequence.") from None
+
+
+def describe_control_character(text: str) -> str:
+    """Return a clause that locates the cause of a ``ReaderError``. Editors hide it, and the error has no line."""
+    printable = Reader.NON_PRINTABLE.split(text, maxsplit=1)[0]
+    line = printable.count("\n") + 1
+    return f"it has a control character in line {line}"
 
 
 class _StrictConstructor(SafeConstructor):

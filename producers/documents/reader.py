@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import yaml
 
+from ledger.core.decoding import UndecodableTextError, decode_text
 from producers.documents.model import DocumentRefusedError, Location, Report
 
 MAX_EXPANSION = 5_000_000
@@ -93,10 +94,9 @@ def _list_files(path: Path) -> list[Path]:
 def read_tables(file: DocumentFile, report: Report) -> Iterator[LocatedTable]:
     """Yield the top-level mappings of a file, also from lists, and report everything else."""
     try:
-        text = file.content.decode().removeprefix("\ufeff")
-    except UnicodeDecodeError as exc:
-        line = file.content.count(b"\n", 0, exc.start) + 1
-        report.add(Location(file.name, line), "The text is not UTF-8", "save the file as UTF-8")
+        text = decode_text(file.content)
+    except UndecodableTextError as exc:
+        report.add(Location(file.name, exc.line), f"The text is not {exc.encoding}", "save the file as UTF-8")
         return
     reader_class = _JsonReader if _is_ndjson(file.name, text) else _YamlReader
     for location, value in reader_class(file.name, text, report).read():

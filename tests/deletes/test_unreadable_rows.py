@@ -1,4 +1,4 @@
-"""A CSV row with too many cells may be that of any object, so nothing that has left its file is given up."""
+"""A CSV row with too many or too few cells may be that of any object, so nothing that has left its file is given up."""
 
 from __future__ import annotations
 
@@ -69,6 +69,22 @@ async def test_waiting_delete_outlasts_an_unreadable_row_in_either_file(sheets: 
 
     await sheets.approve(waiting)
     assert {"sw3", "ip3"}.isdisjoint(sheets.names)
+
+
+async def test_short_row_holds_the_deletes_of_its_file_until_it_is_complete(sheets: Sheets) -> None:
+    await sheets.sync()
+    sheets.replace("1,sw1,,", "1,sw1,changed,")
+    sheets.replace(GOOD, "2")
+    sheets.remove("sw3")
+
+    result = await sheets.sync()
+
+    assert sheets.read()[sheets.find("sw1")]["note"] == "changed"
+    assert result.plan.deletes_count == 0
+    assert {"sw2", "sw3"} <= sheets.names
+
+    sheets.replace("\n2\n", f"\n{GOOD}\n")
+    assert (await sheets.sync()).plan.deletes_count > 0
 
 
 async def test_reference_to_a_new_object_in_an_unreadable_row_waits_for_it(sheets: Sheets) -> None:

@@ -81,7 +81,12 @@ async def test_spreadsheet_export_is_planned_with_references_and_typed_filters(t
         (b"a,b\n1,2\n3\n", "line 3: the header has 2 columns"),
         (b"a,b\n1,2,3\n4,5\n6,7,8\n", "line 2: the header has 2 columns"),
         (b'a\n"open\nnext\n', "line 2: unexpected end"),
-        (b"a\n\xe9\n", "not utf-8.*'encoding: cp1252'.*--source-setting encoding=cp1252"),
+        (b"a\n\xe9\n", "rows.csv: line 2 is not utf-8.*'encoding: cp1252'.*--source-setting encoding=cp1252"),
+        (b"\xef\xbb\xbfa\n\xe9\n", "rows.csv: line 2 is not UTF-8.*byte order mark overrides the setting 'encoding'"),
+        (b"a,b\n1,2\n3,4\n5\n\n", "line 4: the header has 2 columns.*cut off"),
+        (b"a,b\n1\n2\n3,4\n", "line 2: the header has 2 columns"),
+        (b"a,b\n1,2\nb,a\n4,3\n", "line 3 repeats the header of line 1, but with other columns"),
+        (b"a,b,c\n1,2,3\na,b,d\n4,5,6\n", "line 3 repeats the header of line 1, but with other columns"),
         (b"sep=;\na;b\n1\n", "line 3: the header has 2 columns"),
         (b"a,b,a\n", r"more than once\. Give each column a name of its own\.$"),
     ],
@@ -114,6 +119,7 @@ def test_delimiter_is_detected(tmp_path: Path, text: str, row: dict[str, str]) -
     [
         ("b,Second, ref 99", "line 3: the header has 2 columns in line 1, but this row has 3"),
         ("b,Second,", "line 3: the header has 2 columns"),
+        ("b", "line 3: the header has 2 columns in line 1, but this row has 1"),
         ('b,"Second\nc,Third\n\nd,Rack 19"', "line 3: a quote is not closed until line 6"),
     ],
 )
@@ -123,6 +129,58 @@ def test_row_with_shifted_cells_has_none(tmp_path: Path, text: str, message: str
     assert (first["note"], unreadable, last["note"]) == ("First", {}, "1 High St\nLeeds, UK")
     assert isinstance(unreadable, UnreadableRow)
     assert message in unreadable.error.message
+
+
+@pytest.mark.parametrize(
+    ("line", "cells"),
+    [
+        ('sw1, "New York"', ["sw1", "New York"]),
+        ('  "sw1"  ,  "Leeds, UK"  ', ["sw1", "Leeds, UK"]),
+        ('sw1, " a, ""b"" ,\n c "', ["sw1", ' a, "b" ,\n c ']),
+        ('sw1,"a, ""b"" , c"', ["sw1", 'a, "b" , c']),
+        (" sw1 , Oslo", [" sw1 ", " Oslo"]),
+        ('Rack 19" , "Big" room', ['Rack 19" ', ' "Big" room']),
+    ],
+)
+def test_only_the_spaces_around_a_quoted_cell_are_ignored(tmp_path: Path, line: str, cells: list[str]) -> None:
+    [row] = read_file(CsvSource, tmp_path / "a.csv", f'name, "site"\n{line}\n', "name", "site")
+    assert [row["name"], row["site"]] == cells
+
+
+def test_unclosed_quote_after_a_space_does_not_swallow_a_row_silently(tmp_path: Path) -> None:
+    text = 'name, note\nsw1, "Floor 1\nsw2, Rack 19"\nsw3, Floor 3\n'
+    unreadable, _ = read_file(CsvSource, tmp_path / "a.csv", text, "name")
+    assert isinstance(unreadable, UnreadableRow)
+    assert "line 2: a quote is not closed until line 3" in unreadable.error.message
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("name,site", "name,site"),
+        ("name,site", "NAME, Site "),
+        ('\ufeff"name","site"', '\ufeff"name","site"'),
+        ("#TYPE System.Object\nname,site", "#TYPE System.Object\nname,site"),
+        ("Assets,\n\nname,site", "Assets,\n\nname,site"),
+    ],
+)
+@pytest.mark.parametrize("columns", ["", "name site"], ids=["init", "sync"])
+def test_joined_exports_give_the_rows_of_both(tmp_path: Path, first: str, second: str, columns: str) -> None:
+    rows = read_file(CsvSource, tmp_path / "a.csv", f"{first}\nsw1,ams\n{second}\nsw2,fra\n", *columns.split())
+    assert rows == [{"name": "sw1", "site": "ams"}, {"name": "sw2", "site": "fra"}]
+
+
+@pytest.mark.parametrize(
+    ("text", "names"),
+    [
+        ("name\nName\nsw2\n", ["Name", "sw2"]),
+        ("name,core,edge\nsw1,core,edge\nname,,\n", ["sw1", "name"]),
+        ("sw1,\n\nname,site\nsw1,\nsw2,ams\nsw1,\n", ["sw1", "sw2", "sw1"]),
+    ],
+)
+def test_row_that_only_resembles_the_header_or_a_title_is_read(tmp_path: Path, text: str, names: list[str]) -> None:
+    rows = read_file(CsvSource, tmp_path / "a.csv", text, "name", "site")
+    assert [row["name"] for row in rows] == names
 
 
 def test_configured_delimiter_is_not_second_guessed(tmp_path: Path) -> None:

@@ -106,7 +106,7 @@ def test_yaml_has_the_types_of_json_and_merges_defaults(tmp_path: Path) -> None:
     [
         ("---\n", "it is empty"),
         ("a: {b: 'hunter2", "invalid YAML at line 1"),
-        ("a: hunter2\0", "invalid YAML"),
+        ("a: hunter2\0", "control character in line 1"),
         ("hunter2: {}\nhunter2: {}", "repeated key at line 2"),
         ("a: {}\n---\nb: {}", "several documents"),
         ("a: !!python/object/apply:os.system [hunter2]", "unsupported YAML tag"),

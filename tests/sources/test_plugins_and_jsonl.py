@@ -110,15 +110,18 @@ def test_rows_are_counted_and_read_in_file_order(tmp_path: Path) -> None:
     assert (source.count("empty"), list(source.rows("empty"))) == (0, [])
 
 
+def test_blank_lines_are_neither_counted_nor_read(tmp_path: Path) -> None:
+    source = _make_source(tmp_path, a=b'\n{"id":1}\r\n \t\r\n{"id":2}\n\n')
+    assert source.count("a") == 2
+    assert list(source.rows("a")) == [{"id": 1}, {"id": 2}]
+
+
 @pytest.mark.parametrize(
     ("line", "found"),
     [
-        (b"\n", "a blank line"),
         (b"[1]\n", "a list"),
         (b'{"a":1,"a":2}\n', "a repeated key"),
         (b'{"a":\n', "invalid JSON"),
-        (b'{"a":"\xff"}\n', "bytes that are not UTF-8"),
-        (b'\xef\xbb\xbf{"a":1}\n', "invalid JSON at column 1"),
         (b'{"a":1\n', "invalid JSON at column 7"),
         pytest.param(b'{"a":' + b"[" * 100_000 + b"}\n", "too many levels", id="deep"),
     ],
@@ -132,7 +135,7 @@ def test_invalid_line_is_reported_by_number(tmp_path: Path, line: bytes, found: 
 
 
 def test_reading_stops_at_first_invalid_line_and_reports_all(tmp_path: Path) -> None:
-    source = _make_source(tmp_path, a=b'{"id":1}\n[1]\n{"id":2}\n\n{"id":3}\n{"a":NaN}\n{broken\n')
+    source = _make_source(tmp_path, a=b'{"id":1}\n[1]\n{"id":2}\nnull\n\n{"a":NaN}\n{broken\n')
     rows: list[Any] = []
     with pytest.raises(SourceUnreadableError, match=r"3 invalid lines") as caught:
         rows.extend(source.rows("a"))

@@ -49,6 +49,16 @@ def test_workbook_of_libreoffice_gives_its_saved_values() -> None:
     assert read(SAVED.parent) == [first | {"Serial": "SN1", "Ports": "48"}, second | {"Ports": ""}]
 
 
+@pytest.mark.parametrize("repeated", [["name", "site"], ["\ufeffname", "site"], ["name", "site", "page 2"]])
+def test_repeated_header_is_skipped(tmp_path: Path, repeated: list[str]) -> None:
+    workbook = Workbook()
+    sheet = workbook.create_sheet("Devices")
+    for cells in (["name", "site"], ["sw1", "ams"], repeated, ["sw2", "fra"]):
+        sheet.append(cells)
+    workbook.save(tmp_path / "assets.xlsx")
+    assert read(tmp_path) == [{"name": "sw1", "site": "ams"}, {"name": "sw2", "site": "fra"}]
+
+
 def test_notes_empty_sheets_and_lock_files_are_not_listed(tmp_path: Path) -> None:
     (tmp_path / "assets.xlsx").write_bytes(SAVED.read_bytes())
     assert open_files(XlsxSource, tmp_path, {"~$assets.xlsx": "Alice"}).list_endpoints() == ["assets/Devices"]

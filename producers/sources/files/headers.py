@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import pairwise
 from typing import Any, NamedTuple
 
@@ -69,7 +69,8 @@ def find_header(lines: Sequence[Line], mapped: Set[str], name: str) -> Line:
         return header
 
     has_only_titles_above = _count_titles(lines, width=len(header.texts)) == index
-    if has_only_titles_above and (matches[index] or _stands_out(header, lines[index - 1], lines[index + 1 :])):
+    rows = select_rows(lines, header, name)
+    if has_only_titles_above and (matches[index] or _stands_out(header, lines[index - 1], rows)):
         return header
     raise build_file_error(
         name,
@@ -116,7 +117,7 @@ def _has_names(line: Line) -> bool:
     return all(_LETTERS.search(text) for text in line.texts)
 
 
-def _stands_out(header: Line, title: Line, rows: Sequence[Line]) -> bool:
+def _stands_out(header: Line, title: Line, rows: Iterable[Line]) -> bool:
     """Return whether a line looks like column names.
 
     No name may resemble a value below it, in the way that ``sw1`` resembles ``fw20``.
@@ -141,6 +142,57 @@ def _stands_out(header: Line, title: Line, rows: Sequence[Line]) -> bool:
 
 def _reduce_to_pattern(text: str) -> str:
     return _DIGITS.sub("0", _LETTERS.sub("a", text.strip()))
+
+
+def select_rows(lines: Iterable[Line], header: Line, name: str) -> Iterator[Line]:
+    """Yield the lines below the header. If two exports were joined, skip the repeated header and its repeated titles.
+
+    Raises:
+        SourceUnreadableError: A later header has other columns, so the cells below it would be mixed up.
+    """
+    ignores_case = len(header.texts) > 1  # A single column "Switch" may well have the value "switch".
+    names = _locate_texts(header, ignores_case=ignores_case)
+    titles: list[list[str]] = []
+    possible_titles: list[Line] = []  # A row can equal a title by chance, so the next lines decide.
+    for line in lines:
+        if line.number < header.number:
+            titles.append(line.texts)
+            continue
+        texts = _locate_texts(line, ignores_case=ignores_case)
+        if names.items() <= texts.items():
+            possible_titles.clear()
+        elif _resembles_header(texts, names):
+            raise build_file_error(
+                name,
+                f"line {line.number} repeats the header of line {header.number}, but with other columns",
+                "give both parts the same columns in the same order, or put each part in its own table",
+            )
+        elif titles and line.texts in titles:
+            possible_titles.append(line)
+        else:
+            yield from possible_titles
+            possible_titles.clear()
+            yield line
+    yield from possible_titles
+
+
+def _locate_texts(line: Line, *, ignores_case: bool) -> dict[str, int]:
+    """Return the column of each text in a line, from left to right."""
+    columns: dict[str, int] = {}
+    for column, cell in enumerate(line.cells):
+        text = cell.removeprefix("\ufeff").strip()  # Excel keeps the byte order mark of a second export in its cell.
+        if text:
+            columns.setdefault(text.casefold() if ignores_case else text, column)
+    return columns
+
+
+def _resembles_header(texts: Mapping[str, int], names: Mapping[str, int]) -> bool:
+    """Return whether a line has most column names, including the first.
+
+    The row ``sw1,core,edge`` has most names of the header ``name,core,edge`` too, but it lacks the first.
+    """
+    shared = names.keys() & texts.keys()
+    return len(shared) > max(1, len(names) / 2) and next(iter(names)) in shared
 
 
 def parse_header(header: Line, name: str) -> list[list[str]]:

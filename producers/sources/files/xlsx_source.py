@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from ledger.core.text import escape_text
 from producers.errors import SourceUnreadableError
 from producers.sources.files.directory import FileSource, build_file_error
-from producers.sources.files.headers import SAMPLE_LINES, Line, build_row, find_header, parse_header
+from producers.sources.files.headers import SAMPLE_LINES, Line, build_row, find_header, parse_header, select_rows
 
 if TYPE_CHECKING:
     from producers.sources.files.workbook import Cells, Sheet
@@ -45,7 +45,7 @@ class XlsxSource(FileSource):
         return endpoints
 
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
-        """Yield the rows below the header of a sheet, skipping blank ones.
+        """Yield the rows below the header of a sheet, skipping blank ones and those that repeat the header.
 
         Raises:
             SourceUnreadableError: The workbook is missing or invalid, or lacks the sheet or its header.
@@ -78,21 +78,23 @@ def _read_table(sheet: Sheet, name: str, mapped: Set[str]) -> Iterator[Mapping[s
     columns = sorted({column for cells in sheet.rows.values() for column in cells})
     if len(columns) * len(sheet.rows) > _MAX_CELLS:
         raise build_file_error(name, f"it has more than {_MAX_CELLS:,} cells", "split it, or export it as CSV")
-    sample = []
-    for number, cells in islice(sheet.rows.items(), SAMPLE_LINES):
-        if any(cells.values()):
-            sample.append(Line(number, [cells.get(column) or "" for column in columns], sheet_row=number))
+    sample = [line for line in islice(_iter_lines(sheet, columns), SAMPLE_LINES) if line.texts]
     header = find_header(sample, mapped, name)
     keys = parse_header(header, name)
 
     covered = _find_covered_cells(sheet, columns, header, name)
-    for number, own_cells in sheet.rows.items():
-        if number > header.number:
-            cells = own_cells | covered.get(number, {})
-            row = build_row(keys, [cells.get(column, "") for column in columns])
-            row.pop("", None)  # Notes beside the table.
-            row.sheet_row = number
-            yield row
+    for line in select_rows(_iter_lines(sheet, columns), header, name):
+        cells = sheet.rows[line.number] | covered.get(line.number, {})
+        row = build_row(keys, [cells.get(column, "") for column in columns])
+        row.pop("", None)  # Notes beside the table.
+        row.sheet_row = line.number
+        yield row
+
+
+def _iter_lines(sheet: Sheet, columns: Sequence[int]) -> Iterator[Line]:
+    """Yield the rows of a sheet with a blank for each unknown value."""
+    for number, cells in sheet.rows.items():
+        yield Line(number, [cells.get(column) or "" for column in columns], sheet_row=number)
 
 
 def _find_covered_cells(sheet: Sheet, columns: Sequence[int], header: Line, name: str) -> dict[int, Cells]:
