@@ -177,6 +177,8 @@ def read_person(settings: OidcSettings, claims: Mapping[str, Any]) -> Person:
         )
 
     groups = claims.get(settings.groups_claim)
+    if groups is None:
+        raise _build_missing_groups_error(settings, name, claims)
     if not isinstance(groups, list):  # Some providers send a single group as text.
         groups = [groups]
     roles = [Role(role) for role, allowed in settings.roles.items() if any(group in allowed for group in groups)]
@@ -186,6 +188,23 @@ def read_person(settings: OidcSettings, claims: Mapping[str, Any]) -> Person:
             next_action="ask the operator which group you need, then sign in again",
         )
     return Person(name, f"{settings.issuer}#{subject}", sorted(roles))
+
+
+def _build_missing_groups_error(settings: OidcSettings, name: str, claims: Mapping[str, Any]) -> ForbiddenError:
+    claim = settings.groups_claim
+    # Entra ID only refers to the groups of somebody who has too many for a token (OpenID Connect Core, section 5.6.2).
+    claims_elsewhere = claims.get("_claim_names")
+    if isinstance(claims_elsewhere, dict) and claim in claims_elsewhere:
+        return ForbiddenError(
+            f"The identity provider left the claim '{claim}' out of the ID token of '{name}', as it does if there are "
+            "too many groups.",
+            next_action="ask the operator to make the provider send only the groups of this application",
+        )
+    return ForbiddenError(
+        f"The identity provider sent no claim '{claim}' in the ID token of '{name}'.",
+        next_action="ask the operator to make the provider send the groups, and to check oidc.groups_claim and "
+        "oidc.scopes",
+    )
 
 
 def _derive(purpose: str, browser_secret: str) -> str:

@@ -168,6 +168,20 @@ def test_id_token_with_one_flaw_is_refused(changes: dict[str, Any]) -> None:
         identify(**changes)
 
 
+@pytest.mark.parametrize(
+    ("claims", "cause"),
+    [
+        ({"groups": ["/sales"]}, "not in any group"),
+        ({"groups": []}, "not in any group"),
+        ({"groups": None}, "sent no claim 'groups'"),
+        ({"groups": None, "_claim_names": {"groups": "src1"}}, "too many groups"),
+    ],
+)
+def test_refusal_tells_a_wrong_group_from_a_missing_claim(claims: dict[str, Any], cause: str) -> None:
+    with pytest.raises(ForbiddenError, match=cause):
+        identify(**claims)
+
+
 async def sign_in(window: MonitoredPage, name: str, path: str) -> None:
     page = window.page
     await window.open(path)
