@@ -13,15 +13,21 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 _MIN_LENGTH = 6
+_NAME = r"""
+    pass[ _-]?(?:word|phrase|code) | passwd | pwd | psk | secret | pre-?shared[ _-]?key
+    | (?<![a-z])pw  # Only as a word, because the letters also end other words.
+    | snmp(?:v[12]c?)? (?:[ _-]r[ow])? [ _-]?community (?:[ _-]string)?  # BGP has communities too.
+"""
+_OWNER = r"[ ]?\([^()\n]{1,30}\) | [ ]for[ ][^\s:=]{1,30}"
+"""Whose password it is, as in ``password (root)``."""
+_CLOSING_MARKUP = r"""[\\"'*`]{0,3}"""
+"""JSON or Markdown can close the label before the colon."""
+_SEPARATOR = r"[^\S\n]{0,40}+ (?: => | [:=] ) (?: \*\*(?=\s) )? \s{0,40}+"
+"""The colon, after which Markdown can also close the label."""
+_NEXT_WORD = r"(?= (?P<word> \S{1,100} ) )"
+"""The word is not consumed, because it may be the next label."""
 _LABEL = re.compile(
-    r"""
-    (?: pass[ _-]?(?:word|phrase|code) | passwd | pwd | psk | secret | pre-?shared[ _-]?key )
-    (?: [ ]?\([^()\n]{1,30}\) | [ ]for[ ][^\s:=]{1,30} )?  # Whose it is, as in "password (root)".
-    [\\"'*`]{0,3} [^\S\n]{0,40}+ (?: => | [:=] )  # JSON or Markdown can close the label before the colon,
-    (?: \*\*(?=\s) )? \s{0,40}+  # or after it.
-    (?= (?P<word> \S{1,100} ) )  # The word is not consumed, because it may be the next label.
-    """,
-    re.IGNORECASE | re.VERBOSE,
+    f"(?:{_NAME}) (?:{_OWNER})? {_CLOSING_MARKUP} {_SEPARATOR} {_NEXT_WORD}", re.IGNORECASE | re.VERBOSE
 )
 _PUNCTUATION = "\\\"'`“”‘’.,;:"
 _WORD_REST = re.compile(r"\S*")

@@ -40,6 +40,10 @@ async def plan_tag(folder: Path, row: dict[str, Any], **settings: Any) -> Plan:
     [
         "iLO password: {}",
         "PASSWORD={}",
+        "iLO PW: {}",
+        "root_pw={}",
+        "SNMP community: {}",
+        "snmpv2c RO community string = {}",
         "rootPassword = '{}'.",
         "user admin, pwd:{}, port 22",
         "**Password:** `{}`",
@@ -77,6 +81,8 @@ def test_labelled_password_is_found_and_masked(template: str) -> None:
         "password: 05-Jan-2026",
         "Password changed: 5Jan2026",
         "Secretary: room12b",
+        "BGP community: AS65000-100",
+        "ethpw: circuit100",
     ],
 )
 def test_note_about_a_password_is_no_password(text: str) -> None:

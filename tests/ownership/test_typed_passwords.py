@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 
+from ledger.app.reports.drift import find_drift
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.model import RemovedObject
@@ -51,6 +52,18 @@ async def test_update_leaves_the_field_and_writes_the_rest(lab: Lab, on_drift: s
     assert lab.find("h").values["mtu"] == 2
     assert run.warnings[0].startswith("LabHost.note is not updated for LabHost 'h'")
     assert not is_stored(lab)
+
+
+async def test_drift_lists_the_edit_without_the_password(lab: Lab) -> None:
+    await lab.sync("a", build_host(note="Floor 1"))
+    lab.edit("h", note=NOTE)
+
+    async with lab.pipeline.open_reader() as reader, lab.pipeline.open_ledger() as ledger:
+        row = await ledger.bindings.get(lab.pipeline.binding)
+        assert row is not None
+        [edit] = await find_drift(ledger, row, reader, None)
+
+    assert edit.current == "iLO password: (sensitive)"
 
 
 async def test_edit_waits_like_any_other_once_the_password_is_removed(lab: Lab) -> None:
