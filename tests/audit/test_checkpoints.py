@@ -136,6 +136,13 @@ async def test_checkpoint_signs_the_head_with_every_active_key(copy: Ledger, key
     assert (report.problems, report.signed_position) == ([], row.head_position)
 
 
+async def test_checkpoint_that_was_saved_again_on_windows_is_the_same(copy: Ledger, keys: KeyFolder) -> None:
+    path = (await publish(copy, keys)).path
+    original = read_checkpoint(path)
+    path.write_text(path.read_text(), encoding="utf-16", newline="\r\n")
+    assert read_checkpoint(path) == original
+
+
 async def test_log_is_signed_again_only_after_new_events(copy: Ledger, keys: KeyFolder) -> None:
     first = await publish(copy, keys)
     assert await publish(copy, keys) == PublishedCheckpoint(first.checkpoint, first.path, is_new=False)

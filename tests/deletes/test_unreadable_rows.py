@@ -74,7 +74,7 @@ async def test_waiting_delete_outlasts_an_unreadable_row_in_either_file(sheets: 
 async def test_short_row_holds_the_deletes_of_its_file_until_it_is_complete(sheets: Sheets) -> None:
     await sheets.sync()
     sheets.replace("1,sw1,,", "1,sw1,changed,")
-    sheets.replace(GOOD, "2")
+    sheets.replace("sw2,,SN2,fra", "sw2,SN2,fra")
     sheets.remove("sw3")
 
     result = await sheets.sync()
@@ -83,8 +83,9 @@ async def test_short_row_holds_the_deletes_of_its_file_until_it_is_complete(shee
     assert result.plan.deletes_count == 0
     assert {"sw2", "sw3"} <= sheets.names
 
-    sheets.replace("\n2\n", f"\n{GOOD}\n")
-    assert (await sheets.sync()).plan.deletes_count > 0
+    sheets.replace("sw2,SN2,fra", "sw2,,SN2,fra")
+    await sheets.sync()
+    assert "sw3" not in sheets.names
 
 
 async def test_reference_to_a_new_object_in_an_unreadable_row_waits_for_it(sheets: Sheets) -> None:
