@@ -40,9 +40,9 @@ def decode_text(content: bytes, encoding: str = "UTF-8") -> str:
         UndecodableTextError: The bytes are invalid.
         LookupError: The encoding is unknown.
     """
-    marked = [name for mark, name in _BYTE_ORDER_MARKS.items() if content.startswith(mark)]
-    if marked:
-        encoding = marked[0]
+    marked_encoding = _find_marked_encoding(content)
+    if marked_encoding:
+        encoding = marked_encoding
     elif _is_single_byte(encoding) and _has_utf8_characters(content):
         # A single-byte encoding accepts almost any bytes, so "Zürich" would become "ZÃ¼rich" once it is saved as UTF-8.
         encoding = "UTF-8"
@@ -50,7 +50,8 @@ def decode_text(content: bytes, encoding: str = "UTF-8") -> str:
         text = content.decode(encoding)
     except UnicodeDecodeError as exc:
         valid_text = _unify_line_breaks(exc.object[: exc.start].decode(encoding))
-        raise UndecodableTextError(valid_text.count("\n") + 1, encoding, is_marked=bool(marked)) from None
+        line = valid_text.count("\n") + 1
+        raise UndecodableTextError(line, encoding, is_marked=marked_encoding is not None) from None
     return _MARK_AT_LINE_START.sub("", text)
 
 
@@ -62,6 +63,14 @@ def read_text_file(path: Path) -> str:
         UndecodableTextError: The file is neither UTF-8, nor in the encoding of its byte order mark.
     """
     return _unify_line_breaks(decode_text(path.read_bytes()))
+
+
+def _find_marked_encoding(content: bytes) -> str | None:
+    for mark, encoding in _BYTE_ORDER_MARKS.items():
+        if content.startswith(mark):
+            return encoding
+    has_appended_utf8 = b"\n" + codecs.BOM_UTF8 in content  # Any other encoding would garble that part.
+    return "UTF-8" if has_appended_utf8 else None
 
 
 def _is_single_byte(encoding: str) -> bool:

@@ -34,6 +34,12 @@ def test_concatenated_files_lose_each_of_their_marks(encoding: str) -> None:
     assert decode_text("a\r\n".encode(encoding) + "b\ufeffc\r\n".encode(encoding)) == "a\r\nb\ufeffc\r\n"
 
 
+def test_utf8_that_was_appended_to_another_encoding_is_not_garbled() -> None:
+    content = "name\nZürich\n".encode("cp1252") + "name\nMalmö\n".encode("utf-8-sig")
+    with pytest.raises(UndecodableTextError, match="line 2 is not UTF-8"):
+        decode_text(content, "cp1252")
+
+
 @pytest.mark.parametrize(
     "content",
     [b"a\nb\n\xfc", b"a\r\nb\r\n\xfc", b"a\rb\r\xfc", b"\xef\xbb\xbfa\nb\n\xfc", "\u010a\nb\nc".encode("utf-16")[:-1]],
