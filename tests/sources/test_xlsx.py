@@ -12,7 +12,7 @@ import pytest
 from openpyxl import Workbook
 
 from producers.errors import PlanRefusedError, SourceUnreadableError
-from producers.sources.files import XlsxSource
+from producers.sources.files import CsvSource, XlsxSource
 from tests.sources.reading import open_files
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import entry, mapped, plan, write_config
@@ -47,6 +47,16 @@ def test_workbook_of_libreoffice_gives_its_saved_values() -> None:
     first = {"Hostname": "sw1", "Site": "ams", "Cost centre": "0410", "Warranty end": "2027-09-28", "Managed": "true"}
     second = {"Hostname": "sw2", "Site": "ams", "Cost centre": "0420", "Warranty end": "2027-09-29", "Managed": "false"}
     assert read(SAVED.parent) == [first | {"Serial": "SN1", "Ports": "48"}, second | {"Ports": ""}]
+
+
+@pytest.mark.parametrize("repeated", [["name", "site"], ["\ufeffname", "site"], ["name", "site", "page 2"]])
+def test_repeated_header_is_skipped(tmp_path: Path, repeated: list[str]) -> None:
+    workbook = Workbook()
+    sheet = workbook.create_sheet("Devices")
+    for cells in (["name", "site"], ["sw1", "ams"], repeated, ["sw2", "fra"]):
+        sheet.append(cells)
+    workbook.save(tmp_path / "assets.xlsx")
+    assert read(tmp_path) == [{"name": "sw1", "site": "ams"}, {"name": "sw2", "site": "fra"}]
 
 
 def test_notes_empty_sheets_and_lock_files_are_not_listed(tmp_path: Path) -> None:
@@ -147,3 +157,22 @@ def test_partial_or_encrypted_file_is_listed_and_refused(tmp_path: Path, start: 
     [endpoint] = source.list_endpoints()
     with pytest.raises(SourceUnreadableError, match=message):
         source.count(endpoint)
+
+
+def test_csv_source_notices_an_edit_of_a_mapped_workbook(tmp_path: Path) -> None:
+    (tmp_path / "assets.xlsx").write_bytes(SAVED.read_bytes())
+    source = open_files(CsvSource, tmp_path)
+    revision = source.read_revision(["assets/Devices"])
+    assert list(source.rows("assets/Devices")) == list(open_files(XlsxSource, tmp_path).rows("assets/Devices"))
+
+    Workbook().save(tmp_path / "assets.xlsx")
+    assert source.read_revision(["assets/Devices"]) != revision
+
+
+@pytest.mark.parametrize("endpoint", ["assets", "assets/Devices"])
+def test_workbook_never_replaces_a_missing_csv_file(tmp_path: Path, endpoint: str) -> None:
+    (tmp_path / "assets.xlsx").write_bytes(SAVED.read_bytes())
+    if "/" in endpoint:
+        (tmp_path / "assets").mkdir()
+    with pytest.raises(SourceUnreadableError, match=rf"{endpoint}\.csv does not exist"):
+        open_files(CsvSource, tmp_path).count(endpoint)
