@@ -14,6 +14,7 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target, select_url
 from ledger.app.lookup import select_bindings_in_use
 from ledger.app.runs.decisions import validate_decision_reason
+from ledger.app.runs.next_pass import request_passes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UsageError
 from ledger.core.models import View
@@ -84,7 +85,10 @@ async def unfreeze_destination(
                 freeze.describe(),
                 next_action="check with whoever froze the destination, then unfreeze without --only-mine",
             )
+        blocked_ids = await ledger.schedules.list_bindings_under_freeze(binding_id)
         await ledger.freezes.unfreeze(binding_id, context.principal, reason, position=position or freeze.position)
+        for blocked_id in blocked_ids:
+            await request_passes(ledger, blocked_id)
     return FreezeResult(binding=binding, was_frozen=freeze is not None, freeze=None, queued_runs=queued_runs)
 
 

@@ -10,6 +10,7 @@ from ledger.app.context import Context
 from ledger.app.lookup import select_binding
 from ledger.app.policy import predict_policy
 from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.runs.next_pass import request_passes
 from ledger.app.runs.submit import validate_reason
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.principal import Principal
@@ -95,7 +96,17 @@ async def transfer_ownership(
     if to:
         await ledger.syncs.record_missed_nodes(SyncTarget(source, row.url, row.branch), {})
         await _warn_about_settings(context, row, ownership, source, to)
+    await request_passes(ledger, row.id, _find_other_claimants(ownership, source))
     return transfer.model_copy(update={"position": appended.last_position})
+
+
+def _find_other_claimants(ownership: Ownership, source: str) -> set[str]:
+    """Return the sources that share an object with ``source``, and so may have waited for its fields."""
+    claimants: set[str] = set()
+    for item in ownership.objects.values():
+        if source in item.claims:
+            claimants.update(item.claims)
+    return claimants - {source}  # Its own pass would claim everything again.
 
 
 async def _require_decided(ledger: Ledger, row: BindingRow, source: str) -> None:

@@ -74,6 +74,12 @@ class PassRecord(BaseModel, frozen=True):
         description="If true, no new result is recorded. Instead, the sync's previous result is marked as outdated.",
     )
 
+    @property
+    def ends_pass(self) -> bool:
+        """Whether this is the last record of its pass: either the result with its problems, or a failure."""
+        is_failure = bool(self.error_code) and self.summary is None
+        return self.problems is not None or is_failure
+
 
 class Backend(Protocol):
     """The ledger, as a producer sees it.

@@ -26,6 +26,7 @@ from consumers.writer.server import require_single_binding
 from ledger.app.context import Context
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
+from ledger.app.runs.next_pass import request_pass_after_run
 from ledger.app.servers import check_new_address
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN
@@ -33,6 +34,8 @@ from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ConfigurationError, ConflictError, Finding, NotFoundError, RefusalError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.models import View
+from ledger.core.principal import SCHEDULER
+from ledger.core.trigger_reasons import MAX_TRIGGER_REASON_LENGTH
 from ledger.database.errors import (
     GET_WRITE_ACCESS,
     CommandRefusedError,
@@ -163,6 +166,8 @@ async def resume_run(
         )
     body = {"actor": context.principal.name, "reason": reason, "policy": merged.model_dump(mode="json")}
     await _check_repeat(context, row, stored, command_id, body)
+    if stored.first and context.principal != SCHEDULER:  # The scheduler resumes a run only during a pass.
+        await request_pass_after_run(ledger, row.id, run_id)
     return await build_receipt(ledger, row, run_id, stored)
 
 
@@ -256,16 +261,31 @@ async def refuse_if_superseded(runs: RunQueries, binding_id: int, run_id: str) -
 
 
 def validate_reason(context: Context, reason: str) -> None:
-    """Raise ``UsageError`` if the reason is required but empty, or if it or the actor cannot go into the ledger.
-
-    Only the form of our own tokens is recognised. Comparing the text with known passwords would let a caller test
-    guesses against them.
-    """
+    """Raise ``UsageError`` if the reason is required but empty, or if it or the actor cannot go into the ledger."""
     if context.settings.require_reason and not reason.strip():
         raise UsageError(
             "A reason is required, because require_reason is set.",
             next_action="give one with --reason, or in the reason field",
         ).with_page_advice("enter one in the field “Reason”")
+    _require_storable(context, reason)
+
+
+def validate_trigger_reason(context: Context, reason: str) -> None:
+    """Raise ``UsageError`` for a bad reason. As for a scheduled pass, ``require_reason`` does not apply."""
+    if len(reason) > MAX_TRIGGER_REASON_LENGTH:
+        raise UsageError(
+            f"The reason for a trigger can have at most {MAX_TRIGGER_REASON_LENGTH:,} characters.",
+            next_action="shorten it to the ticket and a few words",
+        )
+    _require_storable(context, reason)
+
+
+def _require_storable(context: Context, reason: str) -> None:
+    """Raise ``UsageError`` if the reason or the actor cannot go into the ledger.
+
+    Only the form of our own tokens is recognised. Comparing the text with known passwords would let a caller test
+    guesses against them.
+    """
     for name, text in (("reason", reason), ("actor", context.principal.name)):
         if _UNSTORABLE.search(text):
             raise UsageError(f"The {name} is not valid UTF-8 text.", next_action="check the locale of this terminal")
@@ -455,9 +475,11 @@ async def _repeat_or_resume(
         findings = run.findings if run is not None and not run.running else []
         was_refused_for_deletes = any(finding.code == DeletesNotAllowedError.code for finding in findings)
         if was_refused_for_deletes:
-            return await ledger.inbox.submit_resume(
+            resumed = await ledger.inbox.submit_resume(
                 row.id, run_id=commit.run_id, principal=commit.principal, reason=commit.reason, policy=commit.policy
             )
+            await request_pass_after_run(ledger, row.id, commit.run_id)
+            return resumed
     asks_for_other_policy = commit.policy not in (earlier.policy, Policy(deliver=earlier.policy.deliver))
     if asks_for_other_policy:
         context.reporter.warning("The run keeps the options of its first commit. Use `resume` to change them.")
