@@ -7,6 +7,8 @@ alter table ledger.schedule
 
 -- The periods in which a sync was failing. docs/reference/sql.md describes this table.
 create table ledger.sync_failure (
+    -- Null if the destination had no log yet.
+    binding_id bigint,
     source text collate "C" not null,
     url text collate "C" not null,
     branch text collate "C" not null,
@@ -142,10 +144,13 @@ begin
         return;
     end if;
 
-    insert into ledger.sync_failure as f (source, url, branch, started_at, failed_passes, error_code, error)
-    values (p_source, p_url, p_branch, v_health.failing_since, 1, v_health.error_code, left(v_health.error, 2000))
+    insert into ledger.sync_failure as f (
+        binding_id, source, url, branch, started_at, failed_passes, error_code, error)
+    values ((select id from ledger.binding where (url, branch) = (p_url, p_branch)),
+            p_source, p_url, p_branch, v_health.failing_since, 1, v_health.error_code, left(v_health.error, 2000))
     on conflict (source, url, branch, started_at) do update
-    set ended_at = null, failed_passes = f.failed_passes + 1, error_code = excluded.error_code, error = excluded.error;
+    set binding_id = excluded.binding_id, ended_at = null, failed_passes = f.failed_passes + 1,
+        error_code = excluded.error_code, error = excluded.error;
     delete from ledger.sync_failure
     where (source, url, branch) = (p_source, p_url, p_branch) and started_at <= (
         select started_at from ledger.sync_failure where (source, url, branch) = (p_source, p_url, p_branch)

@@ -8,7 +8,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from ledger.core.principal import Principal
+from ledger.core.principal import SCHEDULER, Principal
+from ledger.core.trigger_reasons import join_reasons, split_reasons
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget
 from tests.support.ledgers.store import connection_to
@@ -62,6 +63,50 @@ async def test_restart_corrects_the_times_of_a_clock_that_was_ahead(
         assert (await ledger.syncs.list_all())[0].next_pass == soon
         assert await admin.fetchval("select greatest(polled_at, lease_expires_at) from ledger.schedule") < soon
     assert await count_due_passes(ledger) == 0  # The holder may still be running.
+
+
+async def test_poll_corrects_the_times_of_a_clock_that_was_ahead(ledger: Ledger, private_dsns: dict[str, str]) -> None:
+    assert await ledger.schedules.claim_pass("tags", "stopped", 30, FUTURE)
+    soon = datetime.now(UTC) + timedelta(hours=1)
+    async with connection_to(private_dsns["admin"]) as admin:
+        await admin.execute("update ledger.schedule set polled_at = $1, lease_expires_at = $1", FUTURE)
+        assert not await ledger.schedules.claim_pass("tags", "polling", 30, soon)  # The holder may still be running.
+        assert await admin.fetchval("select lease_expires_at from ledger.schedule") < soon
+    assert (await ledger.syncs.list_all())[0].next_pass == soon
+
+
+async def test_only_the_end_of_a_pause_requests_a_pass(ledger: Ledger) -> None:
+    assert await count_due_passes(ledger) == 1
+    await ledger.schedules.control("tags", "unpause")
+    assert await count_due_passes(ledger) == 0
+
+    await ledger.schedules.control("tags", "pause")
+    await ledger.schedules.control("tags", "unpause")
+    assert await count_due_passes(ledger) == 1
+
+
+async def test_reason_of_a_trigger_during_a_pass_belongs_to_the_next_pass(ledger: Ledger) -> None:
+    ada = Principal(name="ada", proof="token")
+    for reason in ("CHG-1", "", "CHG-1"):
+        await ledger.schedules.control("tags", "trigger", ada, reason)
+    assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
+    await ledger.schedules.control("tags", "retry", ada, "CHG-2")
+    assert await ledger.schedules.list_pass_reasons("tags") == ["ada (token): CHG-1"]
+
+    await ledger.schedules.clear_pass_reasons("tags")
+    await ledger.schedules.release_pass("tags", "a", repeat=False)
+    assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
+    assert await ledger.schedules.list_pass_reasons("tags") == ["ada (token): CHG-2"]
+
+
+async def test_flood_of_reasons_is_bounded_and_its_run_says_so(ledger: Ledger) -> None:
+    for number in range(20):
+        await ledger.schedules.control("tags", "trigger", Principal(name="ada"), f"CHG-{number} ".ljust(1000, "x"))
+    assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
+
+    reasons = await ledger.schedules.list_pass_reasons("tags")
+    assert len(reasons) < 20
+    assert split_reasons(SCHEDULER, join_reasons(reasons)) == [*reasons[:7], "and more"]
 
 
 async def test_late_declaration_does_not_repeat_a_pass(ledger: Ledger) -> None:

@@ -8,6 +8,8 @@ Runs, in order:
     CHG-1004  netbox  eve  deletes sw3
     CHG-1005  cmdb    bob  creates sw4, which Infrahub refuses
     CHG-1006  netbox  ada  updates sw2, which somebody deletes at that moment
+
+A pass of the source `sheet` has failed, and that sync was then forgotten.
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ import asyncpg
 import pytest
 
 from ledger.events.commit import Policy
+from ledger.store.ledger import Ledger
+from ledger.store.syncs import SyncTarget
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import open_branch
@@ -37,6 +41,7 @@ def reader_dsn(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFactor
         mock.patch("tests.support.harness.pipeline.get_shared_dsns", return_value=dsns),
     ):
         run_in_thread(_record_runs(Lab(open_branch(sandbox, tmp_path_factory.mktemp("sql")))))
+    run_in_thread(_record_failed_pass(dsns["writer"]))
     yield dsns["reader"]
     postgres.drop_database(database)
 
@@ -47,6 +52,14 @@ async def reader(reader_dsn: str) -> AsyncIterator[asyncpg.Connection]:
     connection = await asyncpg.connect(reader_dsn)
     yield connection
     await connection.close()
+
+
+async def _record_failed_pass(dsn: str) -> None:
+    target = SyncTarget("sheet", "http://infrahub.example", "main")
+    async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.syncs.record_pass(target, error="The sheet cannot be read.", error_code="UnavailableError")
+        await ledger.syncs.track_failure(target)
+        await ledger.schedules.control("sheet", "forget")
 
 
 async def _record_runs(lab: Lab) -> None:

@@ -27,6 +27,7 @@ TABLES: dict[str, list[dict[str, Any]]] = {
         {"name": "cmdb", "error_code": "token_refused", "last_check": None},
         {"name": "netbox", "error_code": "not_found", "last_check": None},
     ],
+    "Periods of failure": [{"source": "sheet", "failed_passes": 1, "error_code": "UnavailableError"}],
     "Recent failed runs": [
         {"reason": "CHG-1006", "status": "failed", "error": "StaleDestinationIdError"},
         {"reason": "CHG-1005", "status": "interrupted", "error": "OutcomeUnknownError"},
@@ -42,6 +43,7 @@ TABLES: dict[str, list[dict[str, Any]]] = {
 def expand_macros(query: str) -> str:
     """Expand the macros as Grafana's PostgreSQL data source does, for the last day and bars of 15 minutes."""
     query = re.sub(r"\$__timeFilter\((\w+)\)", r"\1 between now() - interval '1 day' and now()", query)
+    query = query.replace("$__timeFrom()", "now() - interval '1 day'").replace("$__timeTo()", "now()")
     return re.sub(
         r"\$__timeGroupAlias\((\w+), \$__interval, 0\)", r'floor(extract(epoch from \1) / 900) * 900 as "time"', query
     )

@@ -22,6 +22,7 @@ ANSWERS: dict[str, list[tuple[Any, ...]]] = {
         ("netbox", ANY, "not_found", ANY),
     ],
     "How stale is each source?": [("cmdb", ANY, 0), ("netbox", ANY, 0)],
+    "When did syncs fail in the last 30 days?": [("sheet", ANY, ANY, 1, "UnavailableError")],
     "Why do writes fail most often?": [("not_found", "netbox", 1), ("token_refused", "cmdb", 1)],
     "How long do changes wait for approval?": [("netbox", ANY, None)],
     "Which writes may or may not have taken effect?": [("cmdb", "create", "LabHost", "sw4", True, ANY, ANY)],
@@ -41,7 +42,7 @@ ANSWERS: dict[str, list[tuple[Any, ...]]] = {
 
 def test_all_questions_are_checked() -> None:
     assert QUERIES.keys() == {DAILY, *ANSWERS}
-    assert len(QUERIES) == 13
+    assert len(QUERIES) == 14
 
 
 async def test_query_of_the_readme_shows_failing_syncs(reader: asyncpg.Connection) -> None:
@@ -77,7 +78,7 @@ async def test_documented_columns_are_the_real_ones(reader: asyncpg.Connection) 
         select c.relname, a.attname, replace(format_type(a.atttypid, null), 'timestamp with time zone', 'timestamptz')
         from pg_class c join pg_attribute a on a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped
         where c.relnamespace = 'ledger'::regnamespace
-          and (c.relname in ('claim', 'field_owner', 'merge', 'sync')
+          and (c.relname in ('claim', 'field_owner', 'merge', 'sync', 'sync_failure')
                or c.relkind = 'r' and has_table_privilege('ledger_projector', c.oid, 'insert'))
     """)
 

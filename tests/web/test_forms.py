@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 import pytest
 from playwright.async_api import Locator, Page, expect
@@ -139,10 +140,16 @@ async def verify_and_freeze(session: Session) -> None:
 @submits("sync_macros.html", "sync_macros.html")
 async def control_schedule(session: Session) -> None:
     await session.window.open("/syncs/net")
-    await session.submit_with_reason("Pause", "Paused by")
+    await session.page.get_by_label("Reason to pause").fill("CHG-1")
+    await session.submit("Pause", "Paused by")
     await session.submit_with_reason("Unpause", "Sync now")
+    await session.page.get_by_label("Reason (optional)").fill("CHG-2")
     await session.submit("Sync now", "due now")
-    assert (await session.site.get_status()).triggered
+    schedules = (await session.site.context.get_ledger()).schedules
+    assert await schedules.claim_pass("net", "worker", 60, datetime(2999, 1, 1, tzinfo=UTC))
+    [reason] = await schedules.list_pass_reasons("net")
+    assert reason.endswith(": CHG-2")
+    await schedules.release_pass("net", "worker", repeat=False)
 
 
 @submits("_run.html", "_commit_form.html", "stop.html", "resume.html")
