@@ -30,6 +30,7 @@ from ledger.audit.field_names import read_field_names
 from ledger.audit.found_values import FoundValue, read_found_values
 from ledger.audit.keeps import KeepDecision, read_keeps
 from ledger.audit.links import ReverseWrite, list_link_changes
+from ledger.audit.resumptions import find_resumption, read_starts
 from ledger.audit.signoff import Signoff
 from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state, read_node_names
 from ledger.core.models import Position, View
@@ -147,7 +148,8 @@ class HistoryEntry(Maskable):
         description="The decision to accept a plan that was held only by a guard (a built-in safety check)."
     )
     resumption: Signoff | None = Field(
-        description="The most recent command to resume the run before this write was attempted, if any."
+        description="Who last resumed the run before this write was attempted, and why. An approval does not count, "
+        "and neither does the writer's own continuation after a crash or an outage."
     )
     cause: Cause | None = Field(
         description="The object whose write or deletion caused this change as a side effect, if any."
@@ -592,6 +594,7 @@ async def _load_entries_by_node(
             rows[Order(position, row.position)] = row
 
     remapped = await ledger.changes.find_plans_with_changed_mapping({row.plan_checksum for row in rows.values()})
+    resumptions = await _find_resumptions(ledger, binding_id, rows, merges)
     entries: dict[str, dict[Order, HistoryEntry]] = {}
     for node in nodes:
         own_writes = writes[node.key]
@@ -600,9 +603,23 @@ async def _load_entries_by_node(
         for order in sorted(orders, reverse=True):
             if order in rows:
                 its_merge = merges.get(order.position)
-                entries[node.key][order] = _build_entry(node, rows[order], own_writes[order], its_merge, remapped)
+                entries[node.key][order] = _build_entry(
+                    node, rows[order], own_writes[order], its_merge, remapped, resumptions[order]
+                )
     await _add_choices(ledger, binding_id, entries)
     return entries
+
+
+async def _find_resumptions(
+    ledger: Ledger, binding_id: int, rows: Mapping[Order, OutcomeRow], merges: Mapping[int, RecordedMerge]
+) -> dict[Order, Signoff | None]:
+    """Return the resumption behind each outcome. ``merges`` are by their position."""
+    runs = {}
+    for order, row in rows.items():
+        merge = merges.get(order.position)
+        runs[order] = LoggedRun(merge.branch_binding_id if merge else binding_id, row.run_id)
+    starts = await read_starts(ledger, set(runs.values()))
+    return {order: find_resumption(starts[runs[order]], row.position) for order, row in rows.items()}
 
 
 async def _add_choices(ledger: Ledger, binding_id: int, entries: Mapping[str, Mapping[Order, HistoryEntry]]) -> None:
@@ -627,13 +644,10 @@ def _build_entry(
     writes: Sequence[FieldWrite],
     merge: RecordedMerge | None,
     remapped_plans: Collection[str],
+    resumption: Signoff | None,
 ) -> HistoryEntry:
     is_approved = bool(row.approval and row.approval["needs_approver"])
     grant = _parse_signoff(row.approval) if row.approval else None
-    resumption = _parse_signoff(row.resumption) if row.resumption else None
-    if grant and resumption and (grant.actor, grant.reason) == (resumption.actor, resumption.reason):
-        resumption = None  # An approval queues its run with a resume command of its own.
-
     planned_edits = (row.coverage or {}).get("source_edits", [])
     is_about_other = row.node_id not in (None, node.node_id)
     return HistoryEntry(

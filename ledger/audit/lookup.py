@@ -9,6 +9,7 @@ import difflib
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any, TypeVar
 
@@ -17,7 +18,15 @@ from ledger.core.errors import NotFoundError
 from ledger.core.text import with_close_match
 from ledger.plan.canonical import object_key
 from ledger.plan.describe import escape_name, format_name, format_object, is_reference, looks_secret
-from ledger.plan.selectors import UNSTORABLE, Identity, ObjectSelector, has_fields, iter_leaves, match_name
+from ledger.plan.selectors import (
+    UNSTORABLE,
+    Identity,
+    ObjectSelector,
+    has_fields,
+    iter_leaves,
+    match_name,
+    parse_selector,
+)
 from ledger.store.history import NameMatch, Node, ValueMatch
 from ledger.store.ledger import Ledger
 
@@ -140,6 +149,9 @@ async def find_nodes(
     for reading in readings:
         if nodes := await _find_by_name(ledger, binding_ids, reading):
             return nodes
+    name = selector.name.strip()
+    if name and name != selector.name:  # A pasted name often brings spaces along, but a real one can have them too.
+        return await find_nodes(ledger, binding_ids, replace(parse_selector([name]), kind=selector.kind), notify)
     # A value can begin with a word that looks like a kind, as in "PowerEdge R640".
     has_kind = len(readings) > 1 and readings[-1].kind in await ledger.history.list_node_kinds(binding_ids)
     return await _find_by_value(ledger, binding_ids, readings[-1] if has_kind else selector, notify)
@@ -212,7 +224,7 @@ async def require_known_kind(ledger: Ledger, binding_ids: Sequence[int], kind: s
     if kind is None:
         return
     kinds = await ledger.history.list_node_kinds(binding_ids)
-    if kinds and kind not in kinds:
+    if (kinds and kind not in kinds) or UNSTORABLE.search(kind):
         raise NotFoundError(
             f"The ledger has no object of the kind {with_close_match(kind, kinds)}.",
             next_action="use the kind's name from Infrahub's schema, or leave it out",

@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from enum import StrEnum
 from itertools import groupby
+from operator import attrgetter
 from typing import Annotated, Any, TypeVar
 
 import typer
@@ -55,7 +56,6 @@ from ledger.events.catalog import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_object, format_pair, format_value, quote_object
-from ledger.store.changes import LoggedRun
 from ledger.store.history import END_OF_LOG, Node, Order
 
 Result = TypeVar("Result", History, Blame)
@@ -84,7 +84,7 @@ CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
 KEPT_COLUMNS = ("time", "action", "kind", "name")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
 CLAIM_COLUMNS = ("field", "source", "says", "result")
-OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
+OPTIONAL_COLUMNS = ("in_doubt", "approver", "resumer", "merged_at")
 """Columns that are shown only if a row has a value."""
 SPARE_COLUMNS = ("merged_at", "position", "source", "run_id")
 """Columns that ``blame`` drops on a narrow terminal. Actor, time and reason are always shown."""
@@ -124,7 +124,8 @@ def _build_filter(
             "--actor",
             metavar="NAME",
             help="Show only changes that involve this person. A person is involved if they submitted, approved or "
-            "confirmed the plan, kept the object, resolved a conflict, or made the edit in the source.",
+            "confirmed the plan, resumed the run before the change, kept the object, resolved a conflict, or made the "
+            "edit in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -133,7 +134,8 @@ def _build_filter(
             "--reason",
             metavar="TEXT",
             help="Show only changes whose reason contains these whole words, such as a ticket number. The search "
-            "covers runs, approvals, kept objects, resolved conflicts and the source's change log messages.",
+            "covers runs, approvals, resumptions, kept objects, resolved conflicts and the source's change log "
+            "messages.",
         ),
     ] = None,
 ) -> ChangeFilter:
@@ -225,7 +227,8 @@ async def _write_history(selected: HistoryReader, where: ChangeFilter, output: H
     if output is HistoryFormat.HTML:
         await _write_file(selected.stream_report())
     elif output is HistoryFormat.CSV:
-        await _write_file(stream_csv(await _open_pages(selected)))
+        kept = await selected.list_kept_objects() if where.is_search else []
+        await _write_file(stream_csv(await _open_pages(selected), kept))
     elif where.selector is not None:
         _write_attempts(await selected.list_attempts(where.selector), OutputFormat(output), verbose=verbose)
     elif output is HistoryFormat.TABLE:
@@ -274,8 +277,7 @@ async def _print_period(selected: HistoryReader, where: ChangeFilter, *, verbose
         has_changes = await _print_latest_changes(selected, verbose=verbose)
     else:
         has_changes = await _print_all_changes(selected.iter_pages(), verbose=verbose)
-    is_search = where.actor is not None or where.reason is not None
-    kept = await selected.list_kept_objects() if is_search else []
+    kept = await selected.list_kept_objects() if where.is_search else []
     _print_kept_objects(kept)
     if not has_changes and not kept:
         print_line(_NO_CHANGES)
@@ -330,21 +332,22 @@ async def _print_all_changes(pages: AsyncIterator[list[FieldChange]], *, verbose
     previous = None
     async for page in pages:
         changes = page if verbose else _collapse_deletes(page, previous)
-        _print_changes(changes, previous.logged_run if previous else None, verbose=verbose)
+        _print_changes(changes, previous, verbose=verbose)
         previous = page[-1]
     return previous is not None
 
 
-def _print_changes(changes: Sequence[FieldChange], previous: LoggedRun | None, *, verbose: bool) -> None:
-    """Print a table under each run, because its people and its reason would not fit into every row.
+def _print_changes(changes: Sequence[FieldChange], previous: FieldChange | None, *, verbose: bool) -> None:
+    """Print a table under each run or resumption, because its people and its reasons would not fit into every row.
 
-    ``previous`` is the run of the page before, which may continue.
+    ``previous`` is the last change of the page before, whose table may continue.
     """
-    for run, group in groupby(changes, lambda change: change.logged_run):
+    get_origin = attrgetter("logged_run", "resumption")
+    for origin, group in groupby(changes, get_origin):
         own = list(group)
-        if run != previous:
+        if previous is None or origin != get_origin(previous):
             _print_origin(own[0], verbose=verbose)
-        previous = run
+        previous = own[-1]
         rows = [_describe_change(change, verbose=verbose) for change in own]
         print_long_table(rows, CHANGE_COLUMNS, folded=("name", "changes"))
         print_line("")
@@ -358,6 +361,8 @@ def _print_origin(change: FieldChange, *, verbose: bool) -> None:
         print_line(f"Approved by {change.approver}{approval_reason}")
     if change.releaser:
         print_line(f"Confirmed by {change.releaser}{approval_reason}")
+    if resumption := change.resumption:
+        print_line(f"Resumed by {resumption.principal}{_format_reason(resumption.reason)}")
     _print_changed_mappings([change])
     _print_merges([change], with_event=verbose)
 
@@ -452,6 +457,7 @@ def _print_history(item: History, *, verbose: bool) -> None:
         shown += _print_attempts(item.components, COMPONENT_COLUMNS, verbose=verbose)
     _print_changed_mappings(shown)
     _print_approvals(shown)
+    _print_resumptions(shown)
     _print_merges(shown, with_event=verbose)
 
 
@@ -474,8 +480,7 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str], *, ver
 
     latest = attempts[::-1][:TERMINAL_ROWS]
     table_columns = [column for column in columns if column in ATTEMPT_COLUMNS]
-    # Found values get their own heading, because the heading of a write names its committer.
-    for (run_id, _), group in groupby(latest, lambda attempt: (attempt[0].run_id, type(attempt[0]))):
+    for (run_id, *_), group in groupby(latest, lambda attempt: _get_heading_key(attempt[0])):
         own = list(group)
         print_line("")
         print_line(f"Run {run_id}", "bold")
@@ -485,6 +490,11 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str], *, ver
     if len(latest) < len(attempts):
         _print_how_to_see_all(f"{len(latest)} of {len(attempts):,} attempts")
     return [entry for entry, _ in latest if isinstance(entry, HistoryEntry)]
+
+
+def _get_heading_key(entry: TimelineItem) -> tuple[str, type, Signoff | None]:
+    """Return what the entries under one heading share. Only the heading of a write names its committer and resumer."""
+    return entry.run_id, type(entry), entry.resumption if isinstance(entry, HistoryEntry) else None
 
 
 def _get_order(entry: TimelineItem) -> Order:
@@ -528,6 +538,7 @@ def _print_blame(item: Blame) -> None:
     entries = [entry for entry in last_changes if entry]
     _print_changed_mappings(entries)
     _print_approvals(entries)
+    _print_resumptions(entries)
     _print_merges(entries)
     _print_claims([field for field in item.fields if len(field.claims) > 1])
     _print_unconfirmed(item.unconfirmed)
@@ -576,7 +587,11 @@ def _describe_origin(entry: TimelineItem | None) -> str:
     if isinstance(entry, KeepDecision):
         return f"{format_time(entry.decision.at)}, kept by {entry.decision.principal}: {entry.decision.reason}"
     origin = f"{format_time(entry.recorded_at)}, by {entry.committer} for {entry.source}"
-    return f"{origin}: {entry.reason}" if entry.reason else origin
+    if entry.reason:
+        origin += f": {entry.reason}"
+    if entry.resumption:
+        origin += f" (resumed by {entry.resumption.principal})"
+    return origin
 
 
 def _print_claims(fields: Sequence[FieldBlame]) -> None:
@@ -630,6 +645,13 @@ def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
         print_line(f"Run {run_id} was {verb} by {signoff.principal} at {time}{reason}")
 
 
+def _print_resumptions(entries: Sequence[HistoryEntry]) -> None:
+    resumptions = {(entry.run_id, entry.resumption.at): entry.resumption for entry in entries if entry.resumption}
+    for (run_id, time), resumption in resumptions.items():
+        reason = _format_reason(resumption.reason)
+        print_line(f"Run {run_id} was resumed by {resumption.principal} at {format_time(time)}{reason}")
+
+
 def _format_reason(reason: str | None) -> str:
     return f". Reason: {quote_reason(reason)}" if reason else ""
 
@@ -660,6 +682,7 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
         "outcome": _describe_outcome(entry),
         "actor": str(entry.committer),
         "approver": str(entry.approval.principal) if entry.approval else None,
+        "resumer": str(entry.resumption.principal) if entry.resumption else None,
         "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,
     }
 

@@ -100,6 +100,30 @@ async def test_mistaken_filter_is_no_empty_history(projected: Ledger) -> None:
         await read(projected, ChangeFilter(9, 3))
 
 
+async def test_filters_forgive_spaces_and_a_name_with_its_proof(projected: Ledger) -> None:
+    expected = await read(projected, ChangeFilter(source="library").with_object(["red"]))
+    assert expected
+    for actor in (" bob ", "bob (token)", "bob (unverified user)\u00a0"):
+        where = ChangeFilter(source="library ", kind=" BuiltinTag", actor=actor).with_object([" red "])
+        assert await read(projected, where) == expected
+    assert "Person bob Changes" in (await read_report(projected, ChangeFilter(actor="bob (token)")))["result"]
+
+
+async def test_name_that_imitates_a_proof_stays_another_person(recording: Recorder) -> None:
+    names = ["bob", "bob (token)", "bob ", "b" * 100]
+    for number, name in enumerate(names):
+        plan = make_covered_plan(f"run-{number}", "a", [tag(f"tag-{number}")])
+        await commit(recording, plan, actor=name, reason="")
+        await recording.started(plan)
+        await recording.outcome(plan, 0, "applied")
+        await recording.ended(plan, "run.applied")
+
+    for name in names:
+        for text in (name, str(Principal(name=name))):
+            [change] = await read(recording.ledger, ChangeFilter(actor=text))
+            assert change.committer.name == name
+
+
 @pytest.mark.rules("G5")
 async def test_unconfirmed_create_is_listed_although_it_has_no_node(recording: Recorder) -> None:
     tags, ledger = Tags(recording), recording.ledger

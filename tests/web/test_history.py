@@ -73,3 +73,30 @@ async def test_page_keeps_a_mistyped_filter_for_correction(site: Served) -> None
     async with visitor(site, Role.AUDITOR) as user:
         page = (await user.get("/history?from=&source=netbx")).text
     assert ("did you mean netbox?" in page, 'value="netbx"' in page) == (True, True)
+
+
+async def test_page_keeps_the_form_for_any_wrong_filter(site: Served) -> None:
+    async with visitor(site, Role.AUDITOR) as user:
+        for name in ("source", "kind", "object", "actor", "reason"):
+            for value in ("no%00such<name>", "x" * 3000):
+                response = await user.get(f"/history?{name}={value}")
+                assert response.status_code == 422, name
+                assert f'<input name="{name}" value="{value[:2]}' in response.text
+
+
+async def test_page_and_download_forgive_pasted_filters(site: Served) -> None:
+    pasted = "source=library+&kind=+BuiltinTag&object=red+&actor=bob+(unverified+user)&reason=+"
+    async with visitor(site, Role.AUDITOR) as user:
+        page = await user.get(f"/history?{pasted}")
+        download = await user.get(f"/bindings/1/history/download?{pasted}")
+        expected = await user.get(f"/bindings/1/history/download?{FILTERS}")
+    assert "colours of the year" in page.text
+    assert download.text == expected.text
+
+
+async def test_page_names_the_resumer_above_the_later_writes(site: Served) -> None:
+    async with visitor(site, Role.AUDITOR) as user:
+        page = (await user.get(f"/history?{FILTERS}")).text
+    later, earlier = page.split('<tr class="group">')[1:]
+    assert "looked, it is safe" in later
+    assert "resumed" not in earlier

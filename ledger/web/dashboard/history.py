@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Literal
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
 
 from fastapi import APIRouter, Query, Request
+from pydantic import model_validator
 from starlette.responses import Response
 
 from ledger.app.lookup import select_bindings_in_use
@@ -26,14 +28,30 @@ _BYTE_ORDER_MARK = "\ufeff"
 """Without it, Excel does not read a file as UTF-8."""
 
 
-class HistoryPageQuery(ChangeParameters, PageQuery):
+class HistoryForm(ChangeParameters, PageQuery):
+    """The filters as they were typed. Any text reaches the page, which explains a wrong one beside the form."""
+
+    source: str | None = None
+    kind: str | None = None
+    object: str | None = None
+    actor: str | None = None
+    reason: str | None = None
+
+    @model_validator(mode="before")
+    @classmethod
+    def _drop_spaces(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        """Ignore a field that only looks empty."""
+        return {name: value for name, value in values.items() if not str(value).isspace()}
+
+
+class HistoryPageQuery(HistoryForm):
     """Filters of the history. The default destination is the oldest one in use."""
 
     binding: BindingFilter = None
     cursor: Cursor = None
 
 
-class DownloadQuery(ChangeParameters, PageQuery):
+class DownloadQuery(HistoryForm):
     """Filters and format of a download."""
 
     output: Literal["csv", "html"] = "csv"
@@ -55,8 +73,7 @@ async def show_history(request: Request, service: Service, query: Annotated[Hist
             where = query.to_filter()
             [selection] = await resolve_filter(ledger, [bindings[binding_id]], where, notices.append)
             page = await paginate_changes(ledger, where, selection, query.cursor, CHANGES_PER_PAGE, newest_first=True)
-            is_search = where.actor is not None or where.reason is not None
-            if is_search and query.cursor is None:
+            if where.is_search and query.cursor is None:
                 kept = await list_kept_objects(ledger, selection)
         except (NotFoundError, UsageError) as mistake:  # Keep the form, so that a typo can be corrected.
             error = mistake
@@ -87,7 +104,9 @@ async def download_history(
     ledger, where = service.ledger, query.to_filter()
     [selection] = await resolve_filter(ledger, [await service.get_binding_row(binding_id)], where)
     if query.output == "csv":
-        chunks = stream_csv(mask_result(page) async for page in iter_pages(ledger, [selection]))
+        pages = (mask_result(page) async for page in iter_pages(ledger, [selection]))
+        kept = await list_kept_objects(ledger, selection) if where.is_search else []
+        chunks = stream_csv(pages, kept)
     else:
         chunks = stream_report(ledger, where, selection)
     return await stream_download(chunks, query.output, prefix=_BYTE_ORDER_MARK)
