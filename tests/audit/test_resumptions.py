@@ -15,7 +15,9 @@ from ledger.core.principal import WRITER, Principal
 from ledger.events.catalog import DeliveryStarted, EventKind, Freshness, PlanRefused, RunResumed, RunStarted
 from ledger.events.commit import Policy
 from tests.audit.test_changes import ALL, read, read_report, select
+from tests.audit.test_evidence import edit_host, hosts, read_changes, read_report_and_last_row
 from tests.audit.test_history import read_blame
+from tests.support.harness.lab import Lab
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.ledgers.branches import close_branch, open_branch
 from tests.support.ledgers.recorded_runs import BINDING, Recorder
@@ -197,3 +199,22 @@ async def test_proposed_run_is_credited_to_whoever_resumed_it_on_the_default_bra
     [field] = (await get_blame(ledger, node)).fields
     assert field.last_change is not None
     assert field.last_change.resumption == change.resumption
+
+
+async def test_person_who_forces_a_refused_plan_over_a_manual_edit_is_credited(lab: Lab) -> None:
+    await lab.sync("a", hosts(note="one"))
+    plan = await lab.plan("a", hosts(note="two"))
+    edit_host(lab, "jane", note="edited by hand")
+    assert (await lab.pipeline.apply(plan)).ending == "plan.refused"
+    async with lab.pipeline.open_ledger() as ledger:
+        await ledger.inbox.submit_resume(
+            lab.pipeline.binding_id, run_id=plan.run_id, principal=TOM, reason="INC-9", policy=UNCHECKED
+        )
+    await lab.pipeline.drain(plan.run_id)
+
+    for where in (ChangeFilter(actor="tom"), ChangeFilter(reason="INC-9")):
+        assert [change.new for change in await read_changes(lab, where)] == ["two"]
+    report, row = await read_report_and_last_row(lab)
+    assert row["resumer"] == "tom"
+    unchecked = report.partition('<section id="unchecked">')[2].partition("</section>")[0]
+    assert "tom (unverified user)" in unchecked
