@@ -13,12 +13,13 @@ from ledger.app.reports import history
 from ledger.app.sync.status import get_sync
 from ledger.app.worker.scheduler import run_pass
 from ledger.audit.found_values import read_found_values
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.events.commit import Policy
 from ledger.lifecycle.approvals import Approval
 from ledger.review.document import build_review_document
+from producers.planner.result import Plan
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
 from tests.fuzz.checks import Allowance, Checks, Requests
 from tests.fuzz.installation import APPROVER, Installation
@@ -331,7 +332,27 @@ class Trial:
         if self._before_last_write is None:
             return
         started = {run.started_at: run for run in await self._app.list_runs() if run.applied and run.started_at}
-        plan = await self._app.revert(started[max(started)].run_id)
+        run_id = started[max(started)].run_id
+        await self._revert_one_kind(run_id, self._before_last_write)
+        await self._apply_revert(await self._app.revert(run_id))
+        found, wanted = list_node_facts(self._installation.read_nodes()), list_node_facts(self._before_last_write)
+        self._checks.require_equal("a revert of the last run restores what was before it", found, wanted)
+
+    async def _revert_one_kind(self, run_id: str, before: Nodes) -> None:
+        """Undo a part of a run that has changed several kinds, so that the whole revert must complete it."""
+        after = self._installation.read_nodes()
+        kinds = {node.kind for key, node in {**before, **after}.items() if before.get(key) != after.get(key)}
+        if len(kinds) < 2:
+            return
+        try:
+            plan = await self._app.revert(run_id, only=[sorted(kinds)[len(after) % len(kinds)]])
+        except UsageError as error:  # The kind has only lost links, or its changes cannot be undone alone.
+            self._count("partial revert refused", error.message)
+            return
+        self._count("partial revert")
+        await self._apply_revert(plan)
+
+    async def _apply_revert(self, plan: Plan) -> None:
         run = await self._app.apply(plan.run, expected_checksum=plan.plan_checksum, policy=Policy(allow_deletes=True))
         if run.state == "waiting":
             await self._person.approve(run.run_id, reason="Undo it.", token=self._installation.token)
@@ -339,8 +360,6 @@ class Trial:
         self._count(f"revert {run.state}", run.message)
         if run.state != "applied":
             self._checks.fail("a revert is applied", f"it is {run.state}: {run.message}")
-        found, wanted = list_node_facts(self._installation.read_nodes()), list_node_facts(self._before_last_write)
-        self._checks.require_equal("a revert of the last run restores what was before it", found, wanted)
 
     def _note_writes(self, before: Nodes) -> Nodes:
         """Return what Infrahub has now. If that has changed, keep ``before`` for the revert."""
