@@ -105,6 +105,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         self._schema = schema
         self._run_id = run_id
         self._lineage = lineage
+        self._reader = InfrahubReader(gateway, schema=schema)
 
     def new_peer_resolver(self) -> InfrahubPeerResolver:
         """Create an empty resolver for one apply."""
@@ -124,7 +125,10 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         operation = _omit_unchanged(operation)
         resolved = await _resolve_peers(operation, peers)
         _warn_about_null_peers(operation, kind)
-        node_id = await self._write(operation, kind, self._build_mutation(operation, kind, resolved))
+        mutation = self._build_mutation(operation, kind, resolved)
+        if numbers := await self._list_numbers_to_detach(operation, kind):
+            mutation = mutations.detach_from_pools(mutation, numbers)
+        node_id = await self._write(operation, kind, mutation)
         peers.remember(operation.kind, operation.identity, node_id)
         return node_id
 
@@ -149,6 +153,20 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         if self._lineage is None:
             return mutation
         return mutations.add_lineage(mutation, self._lineage, operation, resolved)
+
+    async def _list_numbers_to_detach(self, operation: PlannedOperation, kind: Kind) -> list[str]:
+        """Return the numbers that an update clears on the default branch.
+
+        Detaching acts on all branches at once. From another branch, it would free a number that is still in use.
+        """
+        numbers = mutations.list_cleared_numbers(kind, operation.payload or {})
+        if operation.action != "update" or not numbers:
+            return []
+        try:
+            is_default_branch = await self._reader.is_default_branch()
+        except DestinationReadError as error:
+            raise self._build_unsent_error(operation, error) from None
+        return numbers if is_default_branch else []
 
     async def _write(self, operation: PlannedOperation, kind: Kind, mutation: Mutation) -> str:
         """Send a create or an update, and return the confirmed node id."""
@@ -221,24 +239,26 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         """Ask Infrahub for the instances of the deleted objects. The plan's list may be outdated, or made by hand."""
         if self._schema.node(GENERATOR_INSTANCE) is None:
             return []
-        reader = InfrahubReader(self._gateway, schema=self._schema)
         instances = []
         try:
             for batch in iter_batches([item.id for item in omit_derived(cascade)], READ_BATCH_SIZE):
-                instances += await reader.find(GENERATOR_INSTANCE, FieldSelection(), {OBJECT_FIELD: batch})
+                instances += await self._reader.find(GENERATOR_INSTANCE, FieldSelection(), {OBJECT_FIELD: batch})
         except DestinationReadError as error:
-            message = f"The request to delete {self._format(operation)} was not sent. {error.message}"
-            raise OutcomeUnknownError(message, next_action=error.next_action, sent=False) from None
+            raise self._build_unsent_error(operation, error) from None
         return [instance.id for instance in instances]
 
     async def _find_survivor(self, cascade: Sequence[RemovedObject]) -> RemovedObject | None:
-        reader = InfrahubReader(self._gateway, schema=self._schema)
         for kind in dict.fromkeys(item.kind for item in cascade):
             members = {item.id: item for item in cascade if item.kind == kind}
-            survivors = await reader.find(kind, FieldSelection(), {"id": list(members)})
+            survivors = await self._reader.find(kind, FieldSelection(), {"id": list(members)})
             if survivors:
                 return members.get(survivors[0].id, cascade[0])
         return None
+
+    def _build_unsent_error(self, operation: PlannedOperation, error: DestinationReadError) -> OutcomeUnknownError:
+        """Build the error for a write that was not sent, because a read before it has failed."""
+        message = f"The request to {operation.action} {self._format(operation)} was not sent. {error.message}"
+        return OutcomeUnknownError(message, next_action=error.next_action, sent=False)
 
     def _build_stale_id_error(
         self, operation: PlannedOperation, exchange: Exchange, cause: ResponseCause
