@@ -90,6 +90,15 @@ class RunControl:
         if command := await self._poll_stop_command(self._base_id):
             raise StopRequested(command.principal, command.body["reason"])  # That branch's writer closes it.
 
+    async def is_stopped(self) -> bool:
+        """Return whether :meth:`raise_if_stopped` raises."""
+        try:
+            await self.raise_if_stopped()
+        except StopRequested:
+            self._next_poll_at = 0.0  # The caller that ends the run must find the command too.
+            return True
+        return False
+
     async def raise_if_requested(self) -> None:
         """Raise :class:`StopRequested` or :class:`ShutdownRequested` if the run should not go on."""
         await self.raise_if_stopped()

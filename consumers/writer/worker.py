@@ -229,7 +229,7 @@ class _Supervisor:
             try:
                 if not await self._wait_for_work(ledger, listener, stop):
                     return
-                async with self.writer.claim() as session:
+                async with self.writer.claim(signals=[stop]) as session:
                     pause = await self._work(session, stop)
                 if pause:
                     await wait_unless_stopped(stop, pause)

@@ -22,7 +22,7 @@ from consumers.writer.admission.checks import require_valid_location
 from consumers.writer.apply import classify_crash
 from consumers.writer.commands import load_commit, parse_policy, prepare_queue
 from consumers.writer.control import Signals
-from consumers.writer.lease import LeaseGuard, LeaseKeeper, ReadOnlyGuard, read_clock
+from consumers.writer.lease import Interruptions, LeaseGuard, LeaseKeeper, ReadOnlyGuard, read_clock
 from consumers.writer.log import AttemptKey
 from consumers.writer.policy import describe_leftover_settings, needs_schema, record_policy
 from consumers.writer.run import RunOutcome, execute_command
@@ -67,10 +67,13 @@ class BindingWriter:
         self._witness = witness or Witness()
 
     @asynccontextmanager
-    async def claim(self, held: Sequence[WriterSession] = ()) -> AsyncIterator[WriterSession]:
+    async def claim(
+        self, held: Sequence[WriterSession] = (), *, signals: Sequence[asyncio.Event] = ()
+    ) -> AsyncIterator[WriterSession]:
         """Claim the lease, record any operation that was left in flight, and release the lease on exit.
 
-        ``held`` are the sessions that the caller has for other branches of the server.
+        ``held`` are the sessions that the caller has for other branches of the server. Each of the ``signals`` ends
+        a wait for a busy server.
 
         Raises:
             LeaseHeldError: Another writer holds the lease.
@@ -99,7 +102,9 @@ class BindingWriter:
                 settle=settings.settle_seconds,
             )
             self.hooks.on_failpoint(Failpoint.AFTER_CLAIM)
-            async with LeaseKeeper(store, lease, settings, self.hooks, claim_sent_at=claim_sent_at) as keeper:
+            interruptions = Interruptions(signals, ledger.freezes)
+            keeper = LeaseKeeper(store, lease, settings, self.hooks, interruptions, claim_sent_at=claim_sent_at)
+            async with keeper:
                 keeper.head = head
                 sessions = list(held)
                 claim_branch = partial(self.claim_branch, held=sessions)
@@ -128,7 +133,8 @@ class BindingWriter:
         for session in held:
             if session.binding.branch == branch:
                 return nullcontext(session)
-        return self.for_branch(branch).claim(held)
+        signals = held[0].keeper.interruptions.signals if held else ()
+        return self.for_branch(branch).claim(held, signals=signals)
 
     def for_branch(self, branch: str) -> BindingWriter:
         """Return a writer for another branch of the same server, with the same limits and approval rules."""
@@ -162,7 +168,8 @@ class BindingWriter:
             UnavailableError: The files of an earlier run in the queue are not on this host.
             Exception: See :meth:`claim` and :func:`execute_command`.
         """
-        async with self.claim() as session:
+        events = [event for event in (shutdown, interrupted) if event is not None]
+        async with self.claim(signals=events) as session:
             principal = await session.ledger.inbox.attribute(Principal(name=actor)) if interrupted else WRITER
             signals = Signals(shutdown or asyncio.Event(), interrupted or asyncio.Event(), run_id, principal)
             while not signals.is_set():

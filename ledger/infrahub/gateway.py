@@ -12,7 +12,9 @@ from __future__ import annotations
 import asyncio
 import json
 import math
+import random
 import ssl
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
@@ -20,10 +22,10 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import quote
 
 import httpx
-import tenacity
 
 from ledger.core import telemetry
 from ledger.core.errors import format_sentence
+from ledger.core.retry_after import parse_retry_after
 from ledger.core.text import shorten_text
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import Exchange, FailedExchange, RequestEnd, ResponseBody, Shape, classify, parse_body
@@ -65,6 +67,10 @@ class DispatchGuard(Protocol):
 
     def before_send(self, *, write: bool = True) -> None:
         """Raise if the request must not be sent now. ``write`` is False if it cannot change the destination."""
+        ...
+
+    async def wait_to_resend(self, seconds: float, *, write: bool) -> bool:
+        """Wait as a busy server has advised. Return False, perhaps early, if the request must not be sent again."""
         ...
 
 
@@ -251,28 +257,36 @@ MASK = "[redacted]"
 _MAX_EXCERPT = 400
 """Length of an excerpt of server text, in characters. Enough to recognize a proxy's error page."""
 
+MAX_ADVISED_WAIT = 30.0
+"""Limit on ``Retry-After``, in seconds. A busy Infrahub advises no more than this."""
+
 T = TypeVar("T")
 
 
 class InfrahubGateway:
     """Sends requests to one branch. Create it with :func:`open_gateway`.
 
-    A write is retried only if it provably never ran. A read is also retried after a transient failure, for at most
-    ``retry_timeout`` seconds.
+    A write is retried only if it provably never ran. A read is also retried after a transient failure, until its
+    attempts have taken ``retry_timeout`` seconds. The waits between them do not count.
     """
 
-    def __init__(self, settings: InfrahubSettings, transport: Transport, *, retry_timeout: float) -> None:
+    def __init__(
+        self, settings: InfrahubSettings, transport: Transport, *, retry_timeout: float, guard: DispatchGuard | None
+    ) -> None:
         self.settings = settings
         self.transport = transport
         self._graphql_url = httpx.URL(f"{settings.url}/graphql/{quote(settings.branch, safe='')}")
         self._retry_timeout = retry_timeout
+        self._guard = guard
         self._sdk: SdkClient | None = None
 
     async def write(self, mutation: str, variables: Mapping[str, Any]) -> Exchange:
         """Send a mutation and return the outcome of the last attempt, whether or not it succeeded."""
         sdk = self.load_sdk()
         try:
-            data = await self._retry(lambda: sdk.execute(mutation, variables), when=lambda failed: failed.never_ran)
+            data = await self._retry(
+                lambda: sdk.execute(mutation, variables), when=lambda failed: failed.never_ran, write=True
+            )
         except FailedExchange as failure:
             return failure.exchange
         return Exchange(RequestEnd.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
@@ -339,47 +353,38 @@ class InfrahubGateway:
             return await self._retry_read(sdk.fetch_schema_document)
 
     async def _retry_read(self, send: Callable[[], Awaitable[T]]) -> T:
-        return await self._retry(send, when=lambda exchange: exchange.is_transient, timeout=self._retry_timeout)
+        return await self._retry(send, when=lambda exchange: exchange.is_transient, write=False)
 
-    async def _retry(
-        self, send: Callable[[], Awaitable[T]], *, when: Callable[[Exchange], bool], timeout: float = math.inf
-    ) -> T:
+    async def _retry(self, send: Callable[[], Awaitable[T]], *, when: Callable[[Exchange], bool], write: bool) -> T:
         """Repeat ``send`` until it succeeds, fails permanently or runs out of attempts or time."""
+        seconds_left = math.inf if write else self._retry_timeout
         any_sent = False
-
-        async def attempt() -> T:
-            nonlocal any_sent
+        attempt = 1
+        while True:
+            started_at = time.monotonic()
             try:
                 return await send()
             except FailedExchange as failure:
-                failure.exchange = replace(failure.exchange, earlier_sent=any_sent)
-                any_sent = failure.exchange.sent  # Includes the earlier attempts.
-                raise
+                exchange = replace(failure.exchange, earlier_sent=any_sent)
+            any_sent = exchange.sent  # Includes the earlier attempts.
+            seconds_left -= time.monotonic() - started_at
 
-        def is_worth_repeating(error: BaseException) -> bool:
-            if not isinstance(error, FailedExchange):
-                return False
-            diagnosis = error.exchange.diagnosis
-            return when(error.exchange) and (diagnosis is None or diagnosis.is_transient)
+            may_pass = when(exchange) and (exchange.diagnosis is None or exchange.diagnosis.is_transient)
+            is_exhausted = attempt >= self.settings.attempts or seconds_left <= 0
+            if not may_pass or is_exhausted or not await self._wait_to_resend(exchange, attempt, write=write):
+                raise FailedExchange(exchange)
+            attempt += 1
 
-        retrying = tenacity.AsyncRetrying(
-            retry=tenacity.retry_if_exception(is_worth_repeating),
-            stop=tenacity.stop_after_attempt(self.settings.attempts) | tenacity.stop_after_delay(timeout),
-            wait=self._compute_delay,
-            reraise=True,
-        )
-        return await retrying(attempt)
-
-    def _compute_delay(self, state: tenacity.RetryCallState) -> float:
-        """Return the seconds before the next attempt: Retry-After or jittered backoff, up to the maximum."""
-        max_delay = self.settings.retry_wait_max
-        delay = tenacity.wait_random_exponential(multiplier=self.settings.retry_wait, max=max_delay)(state)
-        failure = state.outcome.exception() if state.outcome else None
-        if isinstance(failure, FailedExchange):
-            retry_after = failure.exchange.headers.get("retry-after", "").strip()
-            if retry_after.isdecimal():
-                delay = max(delay, float(retry_after))
-        return min(delay, max_delay)
+    async def _wait_to_resend(self, exchange: Exchange, attempt: int, *, write: bool) -> bool:
+        """Wait for a jittered backoff, or for longer if the server advises it. Return False if the guard gives up."""
+        longest_backoff = min(self.settings.retry_wait * 2 ** (attempt - 1), self.settings.retry_wait_max)
+        backoff = random.uniform(0, longest_backoff)  # noqa: S311 - jitter is no secret
+        advised = parse_retry_after(exchange.headers, limit=MAX_ADVISED_WAIT)
+        seconds = max(backoff, advised or 0)
+        if advised is not None and self._guard is not None:
+            return await self._guard.wait_to_resend(seconds, write=write)
+        await asyncio.sleep(seconds)
+        return True
 
     def redact(self, text: str, fields: Iterable[tuple[str, Any]] = ()) -> str:
         """Return a short excerpt of server text that is safe to store (G12).
@@ -463,7 +468,7 @@ async def open_gateway(
     # A hung server must not stall a run, so the writer does not retry a read that used up its time limit.
     retry_timeout = math.inf if guard is None else timeout
     try:
-        gateway = InfrahubGateway(settings, transport, retry_timeout=retry_timeout)
+        gateway = InfrahubGateway(settings, transport, retry_timeout=retry_timeout, guard=guard)
         if guard is not None:
             gateway.load_sdk()  # A writer must not pause for this once an operation is marked as in flight.
         yield gateway

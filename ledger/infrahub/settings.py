@@ -16,7 +16,7 @@ class InfrahubSettings(BaseModel):
 
     Times are in seconds. ``request_timeout`` limits a whole request during an apply, and ``read_timeout`` the request
     for one page during planning. A retryable request is sent at most ``attempts`` times, with a backoff that grows from
-    ``retry_wait`` to ``retry_wait_max``.
+    ``retry_wait`` to ``retry_wait_max``. A busy server can ask for a longer wait.
 
     Requests go to ``url`` by ``route``. If the server has moved, ``log_url`` is the ledger's name for it.
     """

@@ -9,6 +9,7 @@ import traceback
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import httpx
@@ -173,7 +174,16 @@ async def test_retry_after_is_honored_up_to_the_maximum(monkeypatch: pytest.Monk
     limited = [graphql({}, 429, {"retry-after": seconds}) for seconds in ("2", "60", "tomorrow")]
     async with script(*limited, SUCCESS, retry_wait_max=5) as (_, gateway):
         await gateway.read(QUERY, {})
-    assert delays == [2, 5, 0]
+    assert delays == [2, 30, 0]
+
+
+async def test_waits_do_not_use_up_the_time_limit_of_a_writers_read(monkeypatch: pytest.MonkeyPatch) -> None:
+    guard = Guard()
+    monkeypatch.setattr("ledger.infrahub.gateway.time", SimpleNamespace(monotonic=lambda: sum(guard.waits)))
+    busy = graphql({}, 429, {"retry-after": "30"})
+    async with script(busy, busy, busy, SUCCESS, guard=guard, request_timeout=30) as (_, gateway):
+        assert await fetch(gateway) == {"x": 1}
+    assert guard.waits == [30, 30, 30]
 
 
 async def test_read_refuses_a_mutation_because_it_would_retry_it() -> None:

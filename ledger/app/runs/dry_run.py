@@ -10,6 +10,7 @@ from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from consumers.writer.delivery.branch_delivery import check_delivery
 from consumers.writer.delivery.branches import require_writable
 from consumers.writer.history import read_history
+from consumers.writer.lease import ReadOnlyGuard
 from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.policy import predict_policy
@@ -23,13 +24,6 @@ from ledger.events.catalog import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.store.approvals import ApprovalQueries
-
-
-class _NoLease:
-    """The dispatch guard of a dry run, which only reads."""
-
-    def before_send(self, *, write: bool = True) -> None:
-        pass
 
 
 async def check_commit(
@@ -49,7 +43,7 @@ async def check_commit(
     history = await read_history(commit.run_id, ledger.events.iter_all(binding_id, run_id=commit.run_id))
     opener = InfrahubOpener(lambda _: build_infrahub_settings(settings, destination), schema_cache=get_schema_cache())
     findings, reasons = [], []
-    async with opener(destination.binding, run_id=commit.run_id, guard=_NoLease()) as opened:
+    async with opener(destination.binding, run_id=commit.run_id, guard=ReadOnlyGuard()) as opened:
         servers = await ledger.servers.read_history(binding_id)
         admission = Admission(
             ledger=ledger,

@@ -127,6 +127,8 @@ class Guard:
     calls: int = 0
     writes: list[bool] = field(default_factory=list)
     """The ``write`` argument of each call."""
+    waits: list[float] = field(default_factory=list)
+    """The seconds of each advised wait, which takes no time."""
     refuse_from: int | None = None
     marked: asyncio.Event = field(default_factory=_create_set_event)
     waited_for: asyncio.Event = field(default_factory=asyncio.Event)
@@ -140,6 +142,10 @@ class Guard:
         self.writes.append(write)
         if self.refuse_from is not None and self.calls >= self.refuse_from:
             raise LeaseTooShortError
+
+    async def wait_to_resend(self, seconds: float, *, write: bool) -> bool:
+        self.waits.append(seconds)
+        return True
 
 
 class LeaseTooShortError(Exception):
