@@ -179,6 +179,15 @@ groups:
           summary: A message on the commit topic was refused.
           description: The Refused page of the dashboard shows its offset and the reason.
 
+      # A working receiver gets its messages within seconds. Route this alert to another channel than that receiver.
+      - alert: ApplyLedgerNotificationsFailing
+        expr: max by (receiver) (apply_ledger_pending_notifications) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Notifications have not reached {{ $labels.receiver }}, or one of its addresses, for 15 minutes.
+          description: Check the service and the receiver's URL (docs/how-to/notifications.md).
+
       - alert: ApplyLedgerRelayBehind
         expr: >-
           max by (url, branch) (apply_ledger_head_position) - max by (url, branch) (apply_ledger_relay_position) > 1000

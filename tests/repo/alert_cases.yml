@@ -162,3 +162,13 @@ tests:
           - {labels: '{alertname="ApplyLedgerRunRefused"}', value: 1}
           - {labels: '{alertname="ApplyLedgerMessageRefused"}', value: 1}
       - {expr: 'ALERTS{alertname=~".*Refused"}', eval_time: 90m, exp_samples: []}
+
+  - name: Only a receiver that keeps failing is reported
+    interval: 1m
+    input_series:
+      - {series: 'apply_ledger_pending_notifications{receiver="mail"}', values: 1x20}
+      - {series: 'apply_ledger_pending_notifications{receiver="chat"}', values: 0x9 1x5 0x5}
+    promql_expr_test:
+      - expr: count by (receiver) (ALERTS{alertname="ApplyLedgerNotificationsFailing", alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{receiver="mail"}', value: 1}]

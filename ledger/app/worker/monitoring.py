@@ -23,6 +23,7 @@ from starlette.requests import Request
 from starlette.responses import JSONResponse, Response
 from starlette.routing import Route
 
+from ledger.app.worker.notifications.outbox import parse_outbox
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.lifecycle.proposals import BRANCH_PREFIX
@@ -111,7 +112,7 @@ METRICS = {
     "component_up": MetricType("gauge", ("component",), "1 while a component of this worker can do its work."),
     "database_up": MetricType("gauge", (), "1 if the ledger answered. If it did not, the metrics below are absent."),
     "scrape_complete": MetricType(
-        "gauge", (), "0 if the metrics for runs, syncs or conflicts are missing because of a read error."
+        "gauge", (), "0 if the metrics for runs, syncs, conflicts or notifications are missing because of a read error."
     ),
     "head_position": MetricType("gauge", _BINDING, "Position of the last event."),
     "lease_held": MetricType("gauge", _BINDING, "1 while a writer holds the destination's lease (write lock)."),
@@ -183,6 +184,9 @@ METRICS = {
         "Operations with an unknown outcome, in runs that were not resumed or replaced."
         " A write still counts if the resumption of its run was refused.",
     ),
+    "pending_notifications": MetricType(
+        "gauge", ("receiver",), "Notifications that have yet to reach a receiver, or one of its mail addresses."
+    ),
     "refused_messages_total": MetricType("counter", (), "Messages on the commit topic that were refused."),
 }
 
@@ -207,15 +211,22 @@ class _Scrape(Collector):
 
 
 class Monitor:
-    """Reports the health of a worker's components and the ledger's state. ``topics`` are the relay's Kafka topics."""
+    """Reports the health of a worker's components and the ledger's state.
+
+    Args:
+        topics: The relay's Kafka topics.
+        receivers: The names of the declared receivers of notifications.
+    """
 
     def __init__(
         self,
         get_ledger: Callable[[], Awaitable[Ledger]],
         components: Sequence[Component],
         topics: Sequence[str] | None = None,
+        receivers: Sequence[str] = (),
     ) -> None:
         self._topics = topics
+        self._receivers = receivers
         self._get_ledger = get_ledger
         self._components = components
 
@@ -259,6 +270,7 @@ class Monitor:
                 await _add_runs(scrape, ledger, states)
                 await _add_syncs(scrape, ledger)
                 await _add_conflicts(scrape, ledger, states)
+                await _add_notifications(scrape, ledger, self._receivers)
         except (ApplyLedgerError, TimeoutError) as error:
             _log.warning("some metrics could not be read", error=str(error) or "timeout")
             scrape.add("scrape_complete", 0)
@@ -332,3 +344,13 @@ async def _add_conflicts(scrape: _Scrape, ledger: Ledger, states: Sequence[Bindi
     conflicts = await ledger.ownership.count_open_conflicts()
     for state in states:
         scrape.add("open_conflicts", conflicts.get(state.binding, 0), state.binding.url, state.binding.branch)
+
+
+async def _add_notifications(scrape: _Scrape, ledger: Ledger, receivers: Sequence[str]) -> None:
+    counts = {}
+    for receiver in receivers:
+        _, stored, _ = await ledger.workers.read_outbox(receiver)
+        outbox = parse_outbox(stored)
+        counts[receiver] = len(outbox.pending) if outbox else 0
+    for receiver, count in counts.items():
+        scrape.add("pending_notifications", count, receiver)

@@ -19,6 +19,8 @@ incident to be reported again.
 * ``outbox`` defines the stored data.
 * ``collector`` finds new incidents.
 * ``messages`` builds the text of each message.
+* ``recipients`` splits a receiver into its mail addresses.
+* ``queue`` chooses the next message for a recipient, and gives up one that the service keeps refusing.
 * ``notifier`` sends the messages.
 * ``upgrade`` converts outboxes that were saved by earlier versions.
 """

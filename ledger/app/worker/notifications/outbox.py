@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Collection
 from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple
 
@@ -29,6 +30,19 @@ class RunKey(NamedTuple):
     run_id: str
 
 
+class Delivery(BaseModel, frozen=True):
+    """The attempts to send one message to one recipient.
+
+    Attributes:
+        is_overtaken: Whether a later message has reached the recipient while this one kept failing.
+        is_finished: Whether the message has arrived, or was given up.
+    """
+
+    failures: int = 0
+    is_overtaken: bool = False
+    is_finished: bool = False
+
+
 class Notification(BaseModel):
     """One message.
 
@@ -37,6 +51,7 @@ class Notification(BaseModel):
         path: The related page in the dashboard.
         is_recovery: Whether the message ends a failure. Its subject is then ``sync_failing``.
         request: The run that needs approval. The message is obsolete once that run no longer waits.
+        deliveries: The attempts so far, by the key of the recipient.
     """
 
     subject: Subject
@@ -45,6 +60,7 @@ class Notification(BaseModel):
     path: str
     is_recovery: bool = False
     request: RunKey | None = None
+    deliveries: dict[str, Delivery] = {}
 
     @property
     def title(self) -> str:
@@ -58,6 +74,17 @@ class Notification(BaseModel):
         if self.is_recovery:
             return "success"
         return "failure" if self.subject in ("run_failed", "sync_failing") else "warning"
+
+    def is_finished(self, recipient_key: str) -> bool:
+        """Return whether the message has reached a recipient, or was given up for it."""
+        return self.deliveries.get(recipient_key, Delivery()).is_finished
+
+    def may_end(self, other: Notification) -> bool:
+        """Return whether this is a recovery, and ``other`` a failure that may concern the same sync."""
+        if not self.is_recovery or other.severity != "failure":
+            return False
+        # A failed run is named after its source, and the sync can have another name.
+        return other.subject == "run_failed" or other.about == self.about
 
 
 class RunFailure(BaseModel, frozen=True):
@@ -129,7 +156,7 @@ class Outbox(BaseModel):
 
     Attributes:
         since: When the receiver was added. Runs that failed earlier are not reported.
-        pending: The unsent messages, oldest first.
+        pending: The messages that some recipient still waits for, oldest first.
         destinations: The record of each destination, by binding id.
     """
 
@@ -147,6 +174,10 @@ class Outbox(BaseModel):
         """Return the record of a sync. Add an empty one if there is none."""
         return self.syncs.setdefault(target, SyncRecord())
 
+    def remove_finished(self, recipient_keys: Collection[str]) -> None:
+        """Remove the messages that none of these recipients waits for."""
+        self.pending = [message for message in self.pending if not all(map(message.is_finished, recipient_keys))]
+
     # The keys of a JSON object are texts, so the syncs are stored as a list of pairs.
 
     @field_serializer("syncs")
@@ -157,6 +188,12 @@ class Outbox(BaseModel):
     @classmethod
     def _decode_syncs(cls, pairs: Any) -> dict[SyncTarget, Any]:
         return {SyncTarget(*target): record for target, record in pairs}
+
+
+def parse_outbox(document: str) -> Outbox | None:
+    """Return a stored outbox, or None if a notifier has yet to create it or to upgrade it."""
+    fields = json.loads(document or "{}")
+    return Outbox.model_validate(fields) if "format" in fields else None
 
 
 def hash_conflict(item: ObjectConflict) -> str:
