@@ -49,7 +49,7 @@ def test_imported_packages_are_declared() -> None:
         if not declared & {_normalize(name) for name in distributions.get(top, ())}
     }
     assert undeclared == {
-        ("ledger/app/worker/notifications/notifier.py", "apprise"),  # An extra, imported on first use.
+        ("ledger/app/worker/notifications/recipients.py", "apprise"),  # An extra, imported on first use.
         ("producers/sources/bridge/runner.py", "infrahub_sync"),  # It runs in another interpreter.
     }
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import logging
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from ledger.app.settings import NotificationSettings
 from ledger.core.errors import ConfigurationError
@@ -46,7 +46,7 @@ def create_recipients(receiver: NotificationSettings) -> list[Recipient]:
     recipients = []
     for number, address in enumerate(sorted(display_names, key=str.lower), start=1):
         client = _create_client(receiver, options)
-        mail: NotifyEmail = client[0]
+        mail = cast("NotifyEmail", client[0])
         mail.targets = [(display_names[address], address)]
         mail.cc = set()
         mail.bcc = set()
@@ -58,7 +58,7 @@ def create_recipients(receiver: NotificationSettings) -> list[Recipient]:
 def _read_options(receiver: NotificationSettings) -> dict[str, Any]:
     """Return the receiver's URL as Apprise parses it."""
     try:
-        import apprise
+        from apprise import plugins, utils
     except ImportError:
         raise ConfigurationError(
             f"Cannot send notifications to '{receiver.name}': Apprise is not installed.",
@@ -69,8 +69,10 @@ def _read_options(receiver: NotificationSettings) -> dict[str, Any]:
     text = receiver.read_url()
     if not text:
         raise _build_url_error(receiver, "is unset or empty")
-    urls = apprise.utils.parse.parse_urls(text)
-    options: dict[str, Any] | None = apprise.plugins.url_to_dict(urls[0]) if len(urls) == 1 else None
+    urls = utils.parse.parse_urls(text)  # type: ignore[no-untyped-call]
+    if len(urls) != 1:
+        raise _build_url_error(receiver)
+    options: dict[str, Any] | None = plugins.url_to_dict(urls[0])  # type: ignore[no-untyped-call]
     if options is None:
         raise _build_url_error(receiver)
     # By default, Apprise sends a message whole, even if it knows that the service will refuse it as too long.
