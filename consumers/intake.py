@@ -24,8 +24,9 @@ from ledger.core.principal import Principal
 from ledger.core.telemetry import span
 from ledger.database.errors import LedgerPermissionError, LedgerSetupError, LedgerUnavailableError
 from ledger.events.commit import PlanCommit
-from ledger.kafka.aiokafka_internals import fetch_committed_offsets, fetch_topic_id, get_client
+from ledger.kafka.aiokafka_internals import fetch_topic_id, get_client
 from ledger.kafka.client import call_brokers, open_consumer
+from ledger.kafka.group import GroupOffset, encode_metadata, fetch_group_offsets, refuse_foreign_offsets
 from ledger.kafka.messages import Message, decode_commit, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.inbox import MessageLocation
@@ -61,11 +62,13 @@ class Intake:
 
         Raises:
             UnavailableError: The brokers or the ledger are unavailable, or the topic is missing or was re-created.
+            ConfigurationError: The consumer group belongs to another ledger.
             ApplyLedgerError: Messages expired before they were read, or the ledger is misconfigured.
         """
+        ledger_id = await self._ledger.read_id()
         rebalances = _RebalanceCounter()
         async with open_consumer(self._settings, rebalances) as consumer:
-            reader = _TopicReader(self._settings, consumer, rebalances)
+            reader = _TopicReader(self._settings, ledger_id, consumer, rebalances)
             while True:
                 batches = await reader.poll()
                 for partition, records in batches.items():
@@ -165,10 +168,15 @@ class _TopicReader:
 
     An offset from a deleted topic would skip the first messages of the new topic. Each offset is therefore committed
     with the topic's id. After every rebalance, the reader sets its own position instead of leaving that to aiokafka.
+
+    Each offset also has the ledger's id. The reader returns no message while the group has another ledger's offsets.
     """
 
-    def __init__(self, settings: KafkaSettings, consumer: AIOKafkaConsumer, rebalances: _RebalanceCounter) -> None:
+    def __init__(
+        self, settings: KafkaSettings, ledger_id: str, consumer: AIOKafkaConsumer, rebalances: _RebalanceCounter
+    ) -> None:
         self._settings = settings
+        self._ledger_id = ledger_id
         self._consumer = consumer
         self._rebalances = rebalances
         self._positioned_at_rebalance: int | None = None
@@ -180,7 +188,7 @@ class _TopicReader:
             rebalance = self._rebalances.count
             if self._positioned_at_rebalance != rebalance:
                 await self._check_topic_id()
-                await self._seek_to_committed_offsets()
+                await self._claim_partitions()
                 self._positioned_at_rebalance = rebalance
 
             batches: _Batches = {}
@@ -205,7 +213,11 @@ class _TopicReader:
     async def commit(self, partition: TopicPartition, offset: int) -> None:
         """Record that all messages before ``offset`` are handled."""
         async with call_brokers(self._settings, "commit an offset"):
-            await self._consumer.commit({partition: (offset, self._topic_id)})
+            await self._commit_offsets({partition: offset})
+
+    async def _commit_offsets(self, offsets: dict[TopicPartition, int]) -> None:
+        metadata = encode_metadata(self._topic_id or "", self._ledger_id)
+        await self._consumer.commit({partition: (offset, metadata) for partition, offset in offsets.items()})
 
     async def _check_topic_id(self) -> None:
         topic = self._settings.commits_topic
@@ -217,14 +229,30 @@ class _TopicReader:
             )
         self._topic_id = topic_id
 
-    async def _seek_to_committed_offsets(self) -> None:
-        partitions = list(self._consumer.assignment())
-        committed = await fetch_committed_offsets(self._consumer, partitions)
-        for partition in partitions:
-            offset, topic_id = committed.get(partition, (-1, ""))
-            # An offset without an id was set by an operator, and is trusted.
-            belongs_to_old_topic = topic_id not in ("", self._topic_id)
-            if offset < 0 or belongs_to_old_topic:
-                first_offsets = await self._consumer.beginning_offsets([partition])
-                offset = first_offsets[partition]
+    async def _claim_partitions(self) -> None:
+        """Continue each assigned partition at the group's offset, and mark that offset as this ledger's."""
+        committed = await self._fetch_own_offsets()
+        unclaimed = {}
+        for partition in self._consumer.assignment():
+            stored = committed.get(partition)
+            offset = await self._find_start(partition, stored)
             self._consumer.seek(partition, offset)
+            if stored is None or not stored.ledger_id:
+                unclaimed[partition] = offset
+        if unclaimed:
+            # Without this, a group that has not received a commit yet would look free to another ledger.
+            await self._commit_offsets(unclaimed)
+            await self._fetch_own_offsets()  # Another ledger may have claimed other partitions at the same time.
+
+    async def _fetch_own_offsets(self) -> dict[TopicPartition, GroupOffset]:
+        """Return the group's offsets. Raise ``ConfigurationError`` if any of them belongs to another ledger."""
+        offsets = await fetch_group_offsets(get_client(self._consumer), self._settings)
+        refuse_foreign_offsets(self._settings, offsets.values(), self._ledger_id)
+        return offsets
+
+    async def _find_start(self, partition: TopicPartition, stored: GroupOffset | None) -> int:
+        # An offset without an id was set by an operator, and is trusted.
+        if stored is not None and stored.topic_id in ("", self._topic_id):
+            return stored.offset
+        first_offsets = await self._consumer.beginning_offsets([partition])
+        return int(first_offsets[partition])

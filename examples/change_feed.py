@@ -111,6 +111,11 @@ class Copy:
 
 async def read_operations(brokers: str, topic: str) -> AsyncIterator[dict[str, Any]]:
     """Yield the messages about operations, from the start of the topic to its present end."""
+    # Subscribing to a missing topic could create it with the brokers' defaults.
+    async with AIOKafkaConsumer(bootstrap_servers=brokers) as consumer:
+        if topic not in await consumer.topics():
+            sys.exit(f"Topic {topic} does not exist. Create it with `apply-ledger kafka init`.")
+
     async with AIOKafkaConsumer(topic, bootstrap_servers=brokers, auto_offset_reset="earliest") as consumer:
         end_offsets = await consumer.end_offsets(list(consumer.assignment()))
         for partition, end in end_offsets.items():

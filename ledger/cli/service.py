@@ -239,10 +239,10 @@ def _print_embedded_status(app: Context) -> None:
 
 @kafka_commands.command("init")
 def init_kafka(context: typer.Context) -> None:
-    """Create the missing topics. It is safe to run this again."""
-    from ledger.kafka.topics import create_topics
+    """Create the missing topics, unless the consumer group belongs to another ledger. It is safe to run this again."""
+    from ledger.app.admin.kafka import prepare_brokers
 
-    created = call_app(context, lambda app: create_topics(app.settings.kafka))
+    created = call_app(context, prepare_brokers)
     for topic in created:
         stderr.print(f"Created topic {topic.name}.")
     if not created:

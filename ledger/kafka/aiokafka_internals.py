@@ -11,25 +11,54 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from aiokafka import AIOKafkaClient, AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
-from aiokafka.errors import NodeNotReadyError, for_code
+from aiokafka.admin import AIOKafkaAdminClient
+from aiokafka.conn import AIOKafkaConnection
+from aiokafka.errors import KafkaError, NodeNotReadyError, for_code
 from aiokafka.protocol.api import Request, RequestStruct, Response
+from aiokafka.protocol.commit import OffsetFetchRequest
 from aiokafka.protocol.fetch import FetchRequest
+from aiokafka.protocol.metadata import MetadataRequest
 from aiokafka.protocol.types import Boolean, CompactArray, CompactString, Int16, Int32, Int64, Schema
 from aiokafka.record.default_records import DefaultRecordBatchBuilder, _DefaultRecordBatchPy
 from aiokafka.record.util import decode_varint_py
 
 BATCH_FORMAT = 2  # Older formats have no headers, so they cannot carry a commit.
 
+_GROUP_COORDINATOR = 0
+
 
 # Consumers and producers
 
 
-def get_client(consumer: AIOKafkaConsumer) -> AIOKafkaClient:
-    """Return the client that holds a consumer's connections. Only a producer exposes its client publicly."""
-    return consumer._client
+def get_client(owner: AIOKafkaConsumer | AIOKafkaAdminClient) -> AIOKafkaClient:
+    """Return the client that holds the connections. Only a producer exposes its client publicly."""
+    return owner._client
+
+
+def forbid_topic_creation(client: AIOKafkaClient) -> None:
+    """Keep a client's metadata requests from creating a missing topic with the brokers' defaults.
+
+    aiokafka has no option for this. Checking for the topic first is not enough, because the client repeats the request
+    in the background, and would bring back a topic that an operator has just deleted.
+    """
+    get_connection = client._get_conn
+
+    def send(connection: AIOKafkaConnection, request: object, **options: Any) -> Any:
+        if isinstance(request, MetadataRequest):
+            request._allow_auto_topic_creation = False
+        return AIOKafkaConnection.send(connection, request, **options)
+
+    async def get_restricted_connection(node_id: int, **options: Any) -> AIOKafkaConnection | None:
+        connection = await get_connection(node_id, **options)
+        if connection is not None:
+            connection.send = partial(send, connection)
+        return connection
+
+    client._get_conn = get_restricted_connection
 
 
 async def fetch_partitions(consumer: AIOKafkaConsumer, topic: str) -> set[TopicPartition]:
@@ -40,14 +69,34 @@ async def fetch_partitions(consumer: AIOKafkaConsumer, topic: str) -> set[TopicP
     return {TopicPartition(topic, number) for number in await consumer._client._wait_on_metadata(topic)}
 
 
-async def fetch_committed_offsets(
-    consumer: AIOKafkaConsumer, partitions: list[TopicPartition]
-) -> dict[TopicPartition, tuple[int, str]]:
-    """Return the group's committed offset and its metadata, by partition.
+async def fetch_committed_offsets(client: AIOKafkaClient, group: str) -> dict[TopicPartition, tuple[int, str]]:
+    """Return each offset that a group has committed, and its metadata. Waits until the group's coordinator is ready.
 
-    The public ``committed()`` drops the metadata, in which the intake stores the topic's id.
+    aiokafka's own methods ignore an error that concerns the whole group. While a coordinator is starting, they report
+    that the group has no offsets.
     """
-    return dict(await consumer._coordinator.fetch_committed_offsets(partitions))
+    while True:
+        try:
+            return await _request_committed_offsets(client, group)
+        except KafkaError as error:
+            if not error.retriable:
+                raise
+        await asyncio.sleep(client._retry_backoff)
+
+
+async def _request_committed_offsets(client: AIOKafkaClient, group: str) -> dict[TopicPartition, tuple[int, str]]:
+    coordinator = await client.coordinator_lookup(_GROUP_COORDINATOR, group)
+    response = await client.send(coordinator, OffsetFetchRequest(group, partitions=None))
+    if response.error_code:
+        raise for_code(response.error_code)(group)
+    offsets = {}
+    for topic, partitions in response.topics:
+        for number, offset, metadata, error_code in partitions:
+            if error_code:
+                raise for_code(error_code)(topic)
+            if offset >= 0:  # -1 means that there is none.
+                offsets[TopicPartition(topic, number)] = (offset, metadata or "")
+    return offsets
 
 
 def screen_fetches(consumer: AIOKafkaConsumer, screen: Callable[[bytes], bytes]) -> None:

@@ -6,6 +6,8 @@ that producer.
 
 Messages that a discarded client had queued may or may not arrive. The caller therefore sends them again, and readers
 ignore the duplicates (G7).
+
+No producer or consumer creates a topic, even if the brokers would. Only ``kafka init`` knows the right settings.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import logging
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
@@ -23,7 +26,7 @@ from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
 
 from ledger.core.credentials import create_tls_context
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.kafka.aiokafka_internals import cancel_producer_tasks, get_client, screen_fetches
+from ledger.kafka.aiokafka_internals import cancel_producer_tasks, forbid_topic_creation, get_client, screen_fetches
 from ledger.kafka.batches import screen_batches
 from ledger.kafka.messages import MAX_MESSAGE_BYTES
 from ledger.kafka.settings import KafkaSettings
@@ -35,6 +38,14 @@ _CLOSE_TIMEOUT = 2.0
 
 _METADATA_MAX_AGE_MS = 10_000
 """How soon a consumer notices new partitions. aiokafka's default is five minutes."""
+
+
+@dataclass(frozen=True, slots=True)
+class SetupWarning:
+    """Something on the brokers that may cause trouble, or that could not be checked."""
+
+    message: str
+    next_action: str
 
 
 @asynccontextmanager
@@ -84,6 +95,7 @@ async def open_producer(settings: KafkaSettings) -> AsyncIterator[AIOKafkaProduc
     producer = AIOKafkaProducer(
         enable_idempotence=True, acks="all", max_request_size=MAX_MESSAGE_BYTES, **_build_options(settings)
     )
+    forbid_topic_creation(producer.client)
     try:
         async with call_brokers(settings, "connect"):
             await producer.start()
@@ -108,6 +120,7 @@ async def open_consumer(
         max_poll_records=100,
         **_build_options(settings),
     )
+    forbid_topic_creation(get_client(consumer))
     screen_fetches(consumer, screen_batches)
     consumer.subscribe([settings.commits_topic], listener=listener)
     try:
@@ -123,6 +136,7 @@ async def open_reader(settings: KafkaSettings) -> AsyncIterator[AIOKafkaConsumer
     """Connect a consumer that has no group and no partitions yet. Raises the same errors as :func:`open_producer`."""
     # A request for offsets queues behind the fetch that is waiting for messages, so that wait is short.
     consumer = AIOKafkaConsumer(auto_offset_reset="earliest", fetch_max_wait_ms=100, **_build_options(settings))
+    forbid_topic_creation(get_client(consumer))
     try:
         async with call_brokers(settings, "connect"):
             await consumer.start()

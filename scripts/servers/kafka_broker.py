@@ -213,7 +213,6 @@ class KafkaCluster:
                 f"{voter.node_id}@{HOST}:{voter.ports[CONTROLLER]}" for voter in self.brokers
             ),
             "log.dirs": "data",
-            "auto.create.topics.enable": "false",
             "default.replication.factor": replicas,
             "min.insync.replicas": min_in_sync,
             "offsets.topic.num.partitions": "1",

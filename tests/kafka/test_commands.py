@@ -19,6 +19,8 @@ import pytest
 from consumers.relay import ChangeRelay, Relay
 from ledger.app.tokens import Role
 from ledger.core.binding import DestinationBinding
+from ledger.core.errors import ConfigurationError
+from ledger.kafka.group import encode_metadata
 from ledger.kafka.messages import Message, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.ledger import Ledger
@@ -64,6 +66,31 @@ def test_commits_wait_on_the_topic_and_are_applied_once(cli: CommandLine, privat
         assert cli.summary(cli.apply(planned), 0)["applied"] == 2
         worker.wait_until(lambda: worker.read_metric("relay_position", branch=cli.branch))
     assert cli.mutations() == 2
+
+
+@pytest.mark.rules("G10")
+def test_second_installation_is_refused_until_it_has_its_own_names(
+    cli: CommandLine, kafka: KafkaCluster, private_cli_database: Path
+) -> None:
+    topics = {name: cli.variables[f"APPLY_LEDGER_KAFKA__{name.upper()}"] for name in ("commits_topic", "events_topic")}
+    group = cli.variables["APPLY_LEDGER_KAFKA__GROUP"]
+    commit_topic = Topic(KafkaSettings.model_validate({"brokers": kafka.bootstrap(), "group": group, **topics}))
+    run_in_thread(commit_topic.set_offset(0, encode_metadata("", str(uuid.uuid4()))))
+    cli.data_dir = private_cli_database
+    cli.expect(0, "migrate")
+    cli.expect(0, *SYNC, APPLY_LEDGER_KAFKA__BROKERS="")  # The relay now has events to publish.
+
+    for command in (["kafka", "init"], ["work"], ["work", "--no-intake"]):
+        refused = cli.run(*command)
+        assert refused.returncode == ConfigurationError.exit_code
+        assert "Another ledger" in refused.stderr
+    (failure,) = (result for result in cli.read(1, "doctor") if result["status"] == "failed")
+    assert "Another ledger" in failure["message"]
+    assert read_topic(kafka, topics["events_topic"]) == []
+
+    for name in ("COMMITS_TOPIC", "EVENTS_TOPIC", "GROUP"):
+        cli.variables[f"APPLY_LEDGER_KAFKA__{name}"] += "-staging"
+    cli.expect(0, "kafka", "init")
 
 
 def read_topic(kafka: KafkaCluster, topic: str) -> list[dict[str, Any]]:

@@ -18,6 +18,7 @@ from pydantic import SecretStr, ValidationError
 from consumers.relay import read_published_heads
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.kafka.client import open_admin
+from ledger.kafka.group import check_group
 from ledger.kafka.settings import KafkaSettings
 from ledger.kafka.topics import check_topics, create_topics
 from producers.publish import publish_commit
@@ -29,12 +30,13 @@ PASSWORD = "canary-77d1-scram-password"
 TOPICS = ("plan-commits", "ledger-events", "ledger-changes")
 
 # The codes of Kafka's protocol for access control lists.
-TOPIC_RESOURCE, LITERAL_NAME, ALLOW = 2, 3, 3
+TOPIC_RESOURCE, GROUP_RESOURCE, LITERAL_NAME, ALLOW = 2, 3, 3, 3
 READ, WRITE, CREATE = 3, 4, 5
 
 PERMISSIONS = {
     "administrator": (CREATE, TOPICS),
     "pipeline": (WRITE, ["plan-commits"]),
+    "worker": (READ, ["plan-commits"]),
     "auditor": (READ, ["ledger-events"]),
 }
 """The operation that the deployment guide allows each account, and its topics."""
@@ -78,6 +80,8 @@ async def grant_permissions(superuser: KafkaSettings) -> None:
             for topic in topics:
                 rule = CreateAclsRequest(TOPIC_RESOURCE, topic, LITERAL_NAME, f"User:{account}", "*", operation, ALLOW)
                 await admin._send_request(rule)  # aiokafka has no method for this request.
+        rule = CreateAclsRequest(GROUP_RESOURCE, superuser.group, LITERAL_NAME, "User:worker", "*", READ, ALLOW)
+        await admin._send_request(rule)
 
 
 @pytest.mark.broker
@@ -87,18 +91,17 @@ async def test_documented_permissions_suffice_to_create_check_and_use_the_topics
     def log_in(account: str) -> KafkaSettings:
         return secured.model_copy(update={"username": account, "change_topic": "ledger-changes"})
 
-    def run_doctor(account: str, **variables: str) -> dict[str, str]:
-        """Return the result of the check of Kafka."""
+    def run_doctor(account: str, **variables: str) -> list[dict[str, str]]:
+        """Return the results of the checks of Kafka."""
         for name, value in log_in(account).model_dump(exclude_defaults=True).items():
             variables[f"APPLY_LEDGER_KAFKA__{name.upper()}"] = str(value)
         results: list[dict[str, str]] = json.loads(cli.run("doctor", "--output", "json", **variables).stdout)
-        (result,) = (result for result in results if result["subject"].startswith("Kafka"))
-        return result
+        return [result for result in results if result["subject"].startswith("Kafka")]
 
     # Only the check of Kafka matters here, so any server will do.
     with_token = {"APPLY_LEDGER_SERVER": cli.sandbox.url, "APPLY_LEDGER_TOKEN": "unused"}
     await grant_permissions(secured)
-    missing = run_doctor("pipeline", **with_token)
+    (missing,) = run_doctor("pipeline", **with_token)
     assert missing["status"] == "failed"
     assert "'plan-commits' does not exist" in missing["message"]
     assert "kafka init" in missing["next_action"]
@@ -106,11 +109,20 @@ async def test_documented_permissions_suffice_to_create_check_and_use_the_topics
     assert tuple(topic.name for topic in await create_topics(log_in("administrator"))) == TOPICS
     assert await create_topics(log_in("administrator")) == []
     assert (await publish_commit(log_in("pipeline"), make_commit())).offset == 0
-    assert run_doctor("pipeline", **with_token)["status"] == "ok"
+    reachable, unchecked = run_doctor("pipeline", **with_token)
+    assert reachable["status"] == "ok"
+    assert unchecked["status"] == "warning"
+    assert "'plan-commits' were not checked" in unchecked["message"]
     assert await read_published_heads(log_in("auditor"), "ledger-events") == []
 
+    assert await check_group(log_in("worker"), "a ledger's id") is None
+    for account in ("administrator", "pipeline"):  # One may not see the topic, and the other may not see the group.
+        warning = await check_group(log_in(account), "a ledger's id")
+        assert warning is not None
+        assert "may not read them" in warning.message
+
     # The same account is not enough for a host that can run a worker.
-    hidden = run_doctor("pipeline")
+    (hidden,) = run_doctor("pipeline")
     assert hidden["status"] == "failed"
     assert "'ledger-events' does not exist, or this account has no permission" in hidden["message"]
 

@@ -15,6 +15,7 @@ from consumers.relay import Relay
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import PlanCommit
+from ledger.kafka.aiokafka_internals import forbid_topic_creation, get_client
 from ledger.kafka.client import open_admin, open_producer
 from ledger.kafka.messages import Message, encode_commit
 from ledger.kafka.settings import KafkaSettings
@@ -50,7 +51,7 @@ class Topic:
 
             await until_true(exists)
 
-    async def recreate(self) -> None:
+    async def delete(self) -> None:
         async with open_admin(self.settings) as admin:
             await admin.delete_topics([self.name])
 
@@ -58,6 +59,9 @@ class Topic:
                 return self.name not in await admin.list_topics()
 
             await until_true(is_deleted)
+
+    async def recreate(self) -> None:
+        await self.delete()
         await self.create()
 
     async def expire(self, before: int) -> None:
@@ -81,6 +85,11 @@ class Topic:
                 messages.append(Message(record.key, record.value, record.headers))
         return messages
 
+    async def set_offset(self, offset: int, metadata: str) -> None:
+        """Commit an offset of the intakes' group, which must have no members."""
+        async with self.open_consumer() as consumer:
+            await consumer.commit({self.partition: (offset, metadata)})
+
     async def wait_for_offset(self, offset: int) -> None:
         """Wait until the intakes' group has committed ``offset``."""
         async with self.open_consumer() as consumer:
@@ -96,6 +105,7 @@ class Topic:
         consumer = AIOKafkaConsumer(
             bootstrap_servers=self.settings.brokers, group_id=self.settings.group, enable_auto_commit=False
         )
+        forbid_topic_creation(get_client(consumer))
         consumer.assign([self.partition])
         async with consumer:
             yield consumer
