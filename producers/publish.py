@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ledger.events.commit import PlanCommit
+from ledger.kafka.aiokafka_internals import fetch_topic_id
 from ledger.kafka.client import call_brokers, open_producer
 from ledger.kafka.messages import encode_commit
 from ledger.kafka.settings import KafkaSettings
@@ -24,6 +25,8 @@ async def publish_commit(settings: KafkaSettings, commit: PlanCommit) -> Message
     message = encode_commit(commit)
     action = f"publish run {commit.run_id} to '{settings.commits_topic}'"
     async with open_producer(settings) as producer, call_brokers(settings, action):
+        # While a send waits for a missing topic, it logs ten errors a second. This raises one at once.
+        await fetch_topic_id(producer.client, settings.commits_topic)
         sent = await producer.send_and_wait(
             settings.commits_topic, key=message.key, value=message.value, headers=list(message.headers)
         )

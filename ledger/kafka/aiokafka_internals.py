@@ -176,9 +176,7 @@ async def fetch_topic_id(client: AIOKafkaClient, topic: str) -> str:
         UnknownTopicOrPartitionError: The topic does not exist.
         KafkaError: The request failed.
     """
-    node = client.get_random_node()
-    if node is None:
-        raise NodeNotReadyError("no broker is known")
+    node = await _find_reachable_broker(client)
     try:
         response = await client.send(node, _TopicIdRequest(topic))
     except NotImplementedError:  # The broker does not support this version of the request.
@@ -189,6 +187,14 @@ async def fetch_topic_id(client: AIOKafkaClient, topic: str) -> str:
     if not any(topic_id):  # An id of all zeros means that there is none.
         return ""
     return bytes(_UUID.encode(topic_id)).hex()
+
+
+async def _find_reachable_broker(client: AIOKafkaClient) -> int:
+    # A cluster still lists a broker for some seconds after it has failed.
+    for broker in client.cluster.brokers():
+        if await client.ready(broker.nodeId):
+            return int(broker.nodeId)
+    raise NodeNotReadyError("no broker is reachable")
 
 
 # aiokafka identifies topics only by name. The rest of this module defines version 10 of the Metadata request, which

@@ -26,7 +26,13 @@ from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
 
 from ledger.core.credentials import create_tls_context
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.kafka.aiokafka_internals import cancel_producer_tasks, forbid_topic_creation, get_client, screen_fetches
+from ledger.kafka.aiokafka_internals import (
+    cancel_producer_tasks,
+    fetch_topic_id,
+    forbid_topic_creation,
+    get_client,
+    screen_fetches,
+)
 from ledger.kafka.batches import screen_batches
 from ledger.kafka.messages import MAX_MESSAGE_BYTES
 from ledger.kafka.settings import KafkaSettings
@@ -120,11 +126,15 @@ async def open_consumer(
         max_poll_records=100,
         **_build_options(settings),
     )
-    forbid_topic_creation(get_client(consumer))
+    client = get_client(consumer)
+    forbid_topic_creation(client)
     screen_fetches(consumer, screen_batches)
     consumer.subscribe([settings.commits_topic], listener=listener)
     try:
         async with call_brokers(settings, f"subscribe to '{settings.commits_topic}'"):
+            # While start() waits for a missing topic, it logs ten errors a second. This raises one at once.
+            await client.bootstrap()
+            await fetch_topic_id(client, settings.commits_topic)
             await consumer.start()
         yield consumer
     finally:

@@ -13,7 +13,7 @@ from consumers.intake import Intake
 from consumers.relay import Relay, read_published_heads
 from examples.change_feed import count_outcomes
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.kafka.aiokafka_internals import get_client
+from ledger.kafka.aiokafka_internals import fetch_topic_id, get_client
 from ledger.kafka.client import open_admin, open_producer, open_reader
 from ledger.kafka.group import check_group
 from ledger.kafka.messages import MAX_MESSAGE_BYTES
@@ -47,19 +47,21 @@ async def wait_for_topic(settings: KafkaSettings, name: str) -> None:
         await until_true(exists)
 
 
-async def test_clients_that_come_first_leave_the_topics_to_kafka_init(settings: KafkaSettings, ledger: Ledger) -> None:
-    impatient = settings.model_copy(update={"timeout": 9})  # A client waits a third of this for a missing topic.
+async def test_clients_that_come_first_leave_the_topics_to_kafka_init(
+    settings: KafkaSettings, ledger: Ledger, caplog: pytest.LogCaptureFixture
+) -> None:
     outcomes = await asyncio.gather(
-        publish_commit(impatient, make_commit()),
-        Intake(impatient, ledger, BINDING.same_as).run(on_ready=lambda: pytest.fail("The topic was created.")),
-        Relay(impatient, ledger).run(on_ready=lambda _: pytest.fail("The topic was created.")),
-        read_published_heads(impatient, settings.events_topic),
-        check_topics(impatient, [settings.commits_topic]),
+        publish_commit(settings, make_commit()),
+        Intake(settings, ledger, BINDING.same_as).run(on_ready=lambda: pytest.fail("The topic was created.")),
+        Relay(settings, ledger).run(on_ready=lambda _: pytest.fail("The topic was created.")),
+        read_published_heads(settings, settings.events_topic),
+        check_topics(settings, [settings.commits_topic]),
         return_exceptions=True,
     )
     for outcome in outcomes:
         assert isinstance(outcome, ConfigurationError | UnavailableError)
         assert "kafka init" in outcome.next_action
+    assert [record for record in caplog.records if record.name == "aiokafka.cluster"] == []
     assert await check_group(settings, await ledger.read_id()) is None
     with pytest.raises(SystemExit, match="kafka init"):
         await count_outcomes(str(settings.brokers), settings.events_topic)
@@ -78,6 +80,16 @@ async def test_running_clients_do_not_bring_back_a_deleted_topic(topic: Topic) -
             await client.force_metadata_update()  # A client does this at intervals.
 
     assert [created.name for created in await create_topics(topic.settings)] == [topic.name]
+
+
+async def test_topic_is_looked_up_although_a_listed_broker_has_failed(
+    topic: Topic, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with open_producer(topic.settings) as producer:
+        client = producer.client
+        [running] = client.cluster.brokers()
+        monkeypatch.setattr(client.cluster, "brokers", lambda: [running._replace(nodeId=99), running])
+        assert await fetch_topic_id(client, topic.name)
 
 
 async def test_new_topics_do_not_depend_on_the_size_limit_of_the_brokers(settings: KafkaSettings) -> None:
