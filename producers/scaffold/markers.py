@@ -4,6 +4,9 @@ The ``na_values`` setting lists the markers for all columns. In some columns, th
 floor -1 or the status "unknown". To keep such a value, ``init`` lists it in the ``values`` setting of that column's
 mapping.
 
+``NA`` can be the name of any object, so a new mapping leaves it out of ``na_values``. A field that holds no names, such
+as a serial number, omits it with a transform if a row has it.
+
 ``init --update`` never adds ``na_values``, because the setting would also affect the fields that are already mapped. If
 the configuration has no ``na_values``, a new field gets a transform instead, such as ``{{ Notes | trim_text |
 omit_unknown }}``.
@@ -17,6 +20,7 @@ from dataclasses import replace
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
+from ledger.core.schema import Attribute, Relationship
 from producers.config.markers import MARKERS_SETTING, Markers
 from producers.config.model import TransformTable
 from producers.config.transforms import UNKNOWN_MARKERS, find_column_paths
@@ -26,6 +30,7 @@ from producers.scaffold.draft import Constant, DraftEntry, Expression, Row, has_
 from producers.scaffold.naming import has_words
 from producers.scaffold.schema import Schema
 
+_NA = "NA"
 _OTHER_NEGATIVE_NUMBER = re.compile(r"-(?!1(\.0)?$)\d+([.,]\d+)?")
 
 
@@ -34,9 +39,11 @@ def list_real_markers(name: str) -> list[str]:
     return [marker for marker, words in load_vocabulary().real_markers.items() if has_words(name, words)]
 
 
-def list_filled_rows(column: Column, rows: Sequence[Row], field: str = "", kept: Sequence[str] = ()) -> list[Row]:
+def list_filled_rows(
+    column: Column, rows: Sequence[Row], field: Attribute | Relationship | None = None, kept: Sequence[str] = ()
+) -> list[Row]:
     """Return the rows whose cell is neither blank nor a marker of the column or of a field, unless that is ``kept``."""
-    markers = Markers([*column.markers, *_list_unlisted_markers(column, field)])
+    markers = Markers([*column.markers, *(_list_unlisted_markers(column, field) if field else ())])
     real = Markers([*kept, *list_real_markers(column.name)])
     pairs = zip(rows, Expression.from_column(column).evaluate(rows), strict=True)
     return [row for row, cell in pairs if has_data(cell) and (cell in real or cell not in markers)]
@@ -61,11 +68,17 @@ def find_real_values(schema: Schema, entry: DraftEntry, column: Column, field: s
     return {marker: value for marker, value in real.items() if marker in Markers(column.markers)}
 
 
-def _list_unlisted_markers(column: Column, field: str) -> list[str | int]:
+def _list_unlisted_markers(column: Column, field: Attribute | Relationship) -> list[str | int]:
+    return [marker for marker in _list_own_markers(field) if marker not in Markers(column.markers)]
+
+
+def _list_own_markers(field: Attribute | Relationship) -> Sequence[str | int]:
+    """Return the texts that are markers for this field, although they are real values for others."""
     for name, markers in load_vocabulary().markers.items():
-        if stem(field) in find_synonyms(name) or field.endswith(f"_{name}"):
-            return [marker for marker in markers if marker not in Markers(column.markers)]
-    return []
+        if stem(field.name) in find_synonyms(name) or field.name.endswith(f"_{name}"):
+            return markers
+    can_be_name = isinstance(field, Relationship) or field.traits.is_free_text or field.traits.has_choices
+    return [] if can_be_name or field.traits.type is ValueType.LIST else [_NA]
 
 
 def handle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], schema: Schema) -> Mapping[str, Any]:
@@ -86,6 +99,8 @@ def handle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], sch
                 real: dict[str, Any] = {}
                 for column in columns:
                     real |= find_real_values(schema, entry, column, name)
+                    if _is_new_name(entry, name, column):
+                        real[_NA] = _NA
                 if not is_search_key and (not has_setting or _has_unlisted_markers(entry, columns[0], name)):
                     parts[position] = _omit_unknown(entry, name, part, columns, sorted(real.keys() & UNKNOWN_MARKERS))
                 elif has_setting and part.is_path:
@@ -101,20 +116,34 @@ def _list_columns(entry: DraftEntry, value: Expression) -> list[Column]:
     return [column for column in entry.table.columns if Expression.from_column(column).text in paths]
 
 
-def _has_unlisted_markers(entry: DraftEntry, column: Column, field: str) -> bool:
-    """Return whether a field needs a transform for a 0: an MTU always does, and a serial number if a row has one."""
-    unlisted = _list_unlisted_markers(column, field)
-    if not unlisted or field not in entry.kind.attributes:
+def _is_new_name(entry: DraftEntry, field: str, column: Column) -> bool:
+    """Return whether a field that is not mapped yet reads the name ``NA``, although ``na_values`` list it."""
+    holds_names = field in entry.identifiers or entry.fields[field].reference is not None
+    if not holds_names or _NA not in Markers(column.markers) or _list_own_markers(entry.get_definition(field)):
         return False
-    markers = Markers(unlisted)
-    is_seen = any(cell in markers for cell in Expression.from_column(column).evaluate(entry.rows))
-    return is_seen or entry.kind.attributes[field].traits.type is ValueType.NUMBER
+    for known in (*entry.table.written, *entry.table.edited):
+        if known.name == entry.kind.kind and any(mapped.name == field for mapped in known.fields):
+            return False
+    return _has_any(entry, column, [_NA])
+
+
+def _has_any(entry: DraftEntry, column: Column, texts: Sequence[str | int]) -> bool:
+    markers = Markers(texts)
+    return any(cell in markers for cell in Expression.from_column(column).evaluate(entry.rows))
+
+
+def _has_unlisted_markers(entry: DraftEntry, column: Column, field: str) -> bool:
+    """Return whether a field needs a transform: an MTU always does, and any other if a row has such a marker."""
+    definition = entry.get_definition(field)
+    unlisted = _list_unlisted_markers(column, definition)
+    is_number = isinstance(definition, Attribute) and definition.traits.type is ValueType.NUMBER
+    return (is_number and 0 in unlisted) or _has_any(entry, column, unlisted)
 
 
 def _omit_unknown(
     entry: DraftEntry, field: str, value: Expression, columns: list[Column], kept: list[str]
 ) -> Expression:
-    also = _list_unlisted_markers(columns[0], field)
+    also = _list_unlisted_markers(columns[0], entry.get_definition(field))
     attribute = entry.kind.attributes.get(field)
     if attribute and not attribute.optional and attribute.default is None and field not in entry.identifiers:
         also.append("")  # It cannot be cleared.

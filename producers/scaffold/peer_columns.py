@@ -257,7 +257,7 @@ def _collect_cells(entry: DraftEntry, link: Field, column: Column) -> set[str]:
     """Return the names in a link's column. There are none if it has nested rows, or whole keys like ``AMS__R1``."""
     is_list = entry.kind.relationships[link.name].cardinality == "many"
     cells = set()
-    for value in link.evaluate(list_filled_rows(column, entry.rows)):
+    for value in link.evaluate(list_filled_rows(column, entry.rows, entry.get_definition(link.name))):
         items = parse_list_cell(value) if is_list and isinstance(value, str) else value
         for item in items if isinstance(items, list) else [items]:
             if not isinstance(item, str | int) or "__" in str(item):

@@ -17,6 +17,8 @@ import yaml
 
 from producers.scaffold.cables import mark_table
 from producers.scaffold.catalog import Column, Table
+from producers.scaffold.draft import DraftEntry
+from producers.scaffold.named_ends import NamedEnd, list_named_ends
 from producers.scaffold.schema import Schema
 from scripts.paths import ROOT
 from tests.scaffold.conftest import Trial, load_library
@@ -226,6 +228,91 @@ def test_first_files_omit_what_infrahub_has_in_any_spelling_and_unsafe_names(tri
     assert (folder / "devices.csv").read_text() == "name\nnew\n"
     own_ports = {f"sw1,e{number}" for number in range(len(ends))}
     assert set((folder / "ports.csv").read_text().splitlines()) == {"device,name", "new,e1", "new,e2", *own_ports}
+
+
+def write_first_ports(trial: Trial, cables: str) -> str:
+    trial.serve_schema(load_library())
+    write_only(trial, cables=cables)
+    return " ".join(run_first_printed_command(trial, trial.run("init", "second")).split())
+
+
+def test_first_files_leave_out_and_name_a_device_at_two_sites(trial: Trial) -> None:
+    headings = "side_a_site,side_a_device,side_a_name,side_b_site,side_b_device,side_b_name\n"
+    rows = "Oslo,sw1,e1,Oslo,fw1,e1\nRiga,fw2,e1,Riga,sw1,e2\nOSLO,fw1,e2,TBD,fw2,e2\n"
+    output = write_first_ports(trial, headings + rows)
+
+    assert "several sites: sw1 (Oslo, Riga)." in output
+    assert trial.read("second/devices.csv") == "name\nfw1\nfw2\n"
+    assert trial.read("second/ports.csv") == "device,name\nfw1,e1\nfw2,e1\nfw1,e2\nfw2,e2\n"
+
+
+def test_first_files_leave_out_and_name_the_ends_that_are_not_interfaces(trial: Trial) -> None:
+    headings = "side_a_device,side_a_type,side_a_name,side_b_device,side_b_type,side_b_name\n"
+    rows = "sw1,dcim.interface,e1,pp1,dcim.frontport,1\nsw1,dcim.powerport,1,pdu1,dcim.poweroutlet,7\n"
+    output = write_first_ports(trial, headings + rows)
+
+    assert "not interfaces: pp1:1, sw1:1, pdu1:7." in output
+    assert trial.read("second/devices.csv") == "name\nsw1\n"
+    assert trial.read("second/ports.csv") == "device,name\nsw1,e1\n"
+
+
+def test_lone_sheet_without_any_interface_is_refused_with_the_reason(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    write_only(trial, cables="From,To,Type\nsw1:1,pdu1:7,Power\n")
+    assert "not interfaces: sw1:1, pdu1:7." in " ".join(trial.run("init", "second", code=1).split())
+
+
+def read_named_ends(headings: str, cells: str) -> list[NamedEnd]:
+    row = dict(zip(headings.split(","), cells.split(","), strict=True))
+    columns = tuple(Column(name=heading, type="text") for heading in row)
+    cable = Schema(load_library()).parsed.kinds["DcimCable"]
+    return list_named_ends(DraftEntry(Table(name="cables", endpoint="cables", columns=columns), cable, [row]))
+
+
+SIDES = "Device A,Port A,Device B,Port B"
+
+
+@pytest.mark.parametrize(
+    ("ends", "headings", "cells", "sites"),
+    [
+        (SIDES, "Site B,Site A", "Riga,Oslo", ["Oslo", "Riga"]),
+        (SIDES, "Location A,Location B,Site A,Site B", "Hall,Cage,Oslo,Riga", ["Oslo", "Riga"]),
+        (SIDES, "A-End Location,Z-End Location", "Oslo,Riga", ["Oslo", "Riga"]),
+        (SIDES, "_termination_a_device__location__name,Rack B", "Oslo,R1", ["Oslo", ""]),
+        (SIDES, "Site", "Oslo", ["Oslo", "Oslo"]),
+        ("Source,Source Port,Destination,Destination Port", "SrcDC,DstDC", "Oslo,Riga", ["Oslo", "Riga"]),
+        ("Switch,Port,Connected To,Remote Port", "Site Code,Remote Site Code", "OSL,RIX", ["OSL", "RIX"]),
+        ("device,interface,peer_device,peer_interface", "site", "Oslo", ["Oslo", ""]),
+        ("Leaf,Leaf Port,Spine,Spine Port", "Spine Data Center", "Riga", ["", "Riga"]),
+    ],
+)
+def test_site_of_an_end_is_found_by_its_side(ends: str, headings: str, cells: str, sites: list[str]) -> None:
+    assert [end.site for end in read_named_ends(f"{ends},{headings}", f"sw1,e1,sw2,e2,{cells}")] == sites
+
+
+@pytest.mark.parametrize(
+    ("headings", "cells", "interfaces"),
+    [
+        (f"{SIDES},termination_a_type,termination_b_type", "a,1,b,1,dcim.interface,dcim.rearport", ["a"]),
+        (f"{SIDES},side_a_type,side_b_type", "a,1,b,1,consoleport,consoleserverport", []),
+        (f"{SIDES},Port Type A,Port Type B", "a,1,b,1,Front,SFP+", ["b"]),
+        (f"{SIDES},A Type,B Type", "a,1,b,1,Power over Ethernet,Patch Panel", ["a"]),
+        (f"{SIDES},Cable Type", "a,1,b,1,Console", []),
+        (f"{SIDES},Type", "a,1,b,1,Patch cable", ["a", "b"]),
+        (f"{SIDES},Device Type A,Notes", "a,1,b,1,Console Server,near the power panel", ["a", "b"]),
+        ("Switch,Port,Remote Device,Remote Port,Port Type", "a,1,b,1,Rear Port", ["b"]),
+        ("Switch,Switch Port,Panel,Panel Port", "a,1,b,1", ["a"]),
+        ("Termination A,Termination B,Device A,Device B", "Console,Ethernet1,a,b", ["b"]),
+        (f"{SIDES},side_a_type", "a,console0,b,PSU 2,dcim.interface", ["a"]),
+    ],
+)
+def test_end_is_an_interface_unless_the_sheet_says_otherwise(headings: str, cells: str, interfaces: list[str]) -> None:
+    assert [end.device for end in read_named_ends(headings, cells) if end.is_interface] == interfaces
+
+
+def test_first_files_take_na_for_the_name_of_a_device_but_not_of_a_port(trial: Trial) -> None:
+    write_first_ports(trial, HEADINGS + "C1,sw1,e1,NA,e1\nC2,sw1,e2,NA,NA\n")
+    assert trial.read("second/ports.csv") == "device,name\nsw1,e1\nNA,e1\nsw1,e2\n"
 
 
 def test_first_ports_complete_the_tables_of_the_folder_and_leave_a_column_named_ports_alone(trial: Trial) -> None:

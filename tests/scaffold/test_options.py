@@ -336,6 +336,45 @@ def test_advice_gives_no_column_to_a_field_that_only_looks_similar(trial: Trial)
     assert follow_advice(trial, output) == "init second --add version"
 
 
+def test_advice_gives_the_manufacturer_to_the_brand_and_not_to_the_class(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    sheet = "hostname,device_type,brand,model\nsw1,Switch,Acme,X100\nfw1,Firewall,Globex,F60\n"
+    output = init(trial, "devices.csv", sheet, "--add", "model=device_type")
+    command = "init --update --config-file config.yml --add brand=manufacturer"
+    assert command in output
+
+    assert "device_type=manufacturer" not in trial.run(*command.split())
+    assert trial.list_creates("OrganizationManufacturer").keys() >= {"Acme", "Globex"}
+
+
+@pytest.mark.parametrize(
+    "sheet",
+    [
+        "name,vendor,type,CPU Model\nsw1,Acme,X1,Xeon\nsw2,Acme,X1,Epyc\n",
+        "hostname,Uplink Hostname\n10.0.0.1,sw1\n10.0.0.2,sw2\n",
+    ],
+)
+def test_column_about_another_object_is_no_rival(trial: Trial, sheet: str) -> None:
+    trial.serve_schema(load_library())
+    heading = sheet.splitlines()[0].rpartition(",")[2]
+    assert f"{heading}=" not in init(trial, "devices.csv", sheet)
+
+
+@pytest.mark.parametrize("headings", ["Box,Uplink,Serial", "Name,Host,Serial"])
+def test_advice_does_not_identify_rows_by_the_devices_that_they_link_to(trial: Trial, headings: str) -> None:
+    serve_devices(trial, "sw1", "sw2")
+    assert "next:" not in init(trial, "kit.csv", f"{headings}\nap1,sw1,A\nap2,sw2,B\n", code=1)
+
+
+def test_printed_example_takes_no_field_from_another_column(trial: Trial) -> None:
+    trial.serve_kinds(kind("Platform"), kind("Device", relationship("platform", "AcmePlatform")))
+    output = init(trial, "devices.csv", "name,os,platform\nsw1,9.3(4),nxos\n")
+    (command,) = [line for line in output.splitlines() if line.startswith("  apply-ledger init --update")]
+    trial.run(*shlex.split(command)[1:])
+    trial.load_extension()
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"platform": "nxos", "source_os": "9.3(4)"}}
+
+
 def test_disks_do_not_become_ports(trial: Trial) -> None:
     add_inventory(trial.serve_schema(load_library()))
     disks = [{"name": "sda", "description": "boot", "mtu": 512}]

@@ -98,6 +98,53 @@ def test_markers_that_are_real_names_make_their_peers(trial: Trial) -> None:
     assert trial.list_creates("AcmeDevice") == {"sw1": {"floor": "-1"}, "sw2": {"floor": "2"}}
 
 
+def serve_tenants(trial: Trial) -> None:
+    fields = [attribute("serial", optional=True), attribute("position", "Number", optional=True)]
+    trial.serve_kinds(kind("Tenant"), kind("Device", *fields, relationship("tenant", "AcmeTenant")))
+
+
+def test_na_is_a_name_but_no_serial_or_number(trial: Trial) -> None:
+    serve_tenants(trial)
+    init(trial, "Name,Tenant,Serial,Position\nsw1,NA,NA,NA\nNA,N/A,F2,2\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"tenant": "NA"}, "NA": {"serial": "F2", "position": 2}}
+
+
+def test_na_that_is_entered_later_is_a_name(trial: Trial) -> None:
+    serve_tenants(trial)
+    init(trial, "Name,Tenant,Serial\nsw1,EMEA,NA\n")
+    write_sheet(trial, "Name,Tenant,Serial\nsw1,NA,NA\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"tenant": "NA"}}
+
+
+def test_na_in_a_column_of_vlan_numbers_links_to_nothing(trial: Trial) -> None:
+    trial.serve_schema(load_library())
+    write_sheet(trial, "name,site\nsw1,Oslo\n")
+    (trial.folder / "vlans.csv").write_text("VLAN,Name\n10,Users\n")
+    (trial.folder / "ports.csv").write_text("device,name,Untagged VLAN\nsw1,e1,NA\nsw1,e2,10\n")
+    trial.run("init", ".", "--name", "inventory")
+    ports = trial.list_creates("InterfacePhysical")
+    assert ports == {"e1": {"device": "sw1"}, "e2": {"device": "sw1", "untagged_vlan": "Users"}}
+
+
+def test_update_keeps_na_as_the_marker_of_a_mapped_column(trial: Trial) -> None:
+    serve_tenants(trial)
+    init(trial, "Name,Tenant,Serial\nsw1,EMEA,F1\n")
+    edit(trial, "na_values: [", "na_values: [NA, ")
+    write_sheet(trial, "Name,Tenant,Serial\nsw1,EMEA,F1\nsw2,NA,NA\n")
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
+def test_update_takes_na_for_a_name_in_a_new_column(trial: Trial) -> None:
+    serve_tenants(trial)
+    init(trial, "Name\nsw1\n")
+    edit(trial, "na_values: [", "na_values: [NA, ")
+    write_sheet(trial, "Name,Tenant\nsw1,EMEA\nsw2,NA\n")
+    trial.run("init", "--update")
+
+    assert trial.list_creates("AcmeDevice")["sw2"] == {"tenant": "NA"}
+    assert "Nothing is new." in trial.run("init", "--update")
+
+
 def test_update_keeps_translations_and_markers_that_were_written_by_hand(trial: Trial) -> None:
     status = dropdown("status", "active", "decommissioning")
     trial.serve_kinds(kind("Device", status, attribute("comments", optional=True)))
