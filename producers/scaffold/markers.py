@@ -99,7 +99,7 @@ def handle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], sch
                 real: dict[str, Any] = {}
                 for column in columns:
                     real |= find_real_values(schema, entry, column, name)
-                    if _is_new_name(entry, name, column):
+                    if _is_new_name(entry, name, column, entries):
                         real[_NA] = _NA
                 if not is_search_key and (not has_setting or _has_unlisted_markers(entry, columns[0], name)):
                     parts[position] = _omit_unknown(entry, name, part, columns, sorted(real.keys() & UNKNOWN_MARKERS))
@@ -116,7 +116,7 @@ def _list_columns(entry: DraftEntry, value: Expression) -> list[Column]:
     return [column for column in entry.table.columns if Expression.from_column(column).text in paths]
 
 
-def _is_new_name(entry: DraftEntry, field: str, column: Column) -> bool:
+def _is_new_name(entry: DraftEntry, field: str, column: Column, entries: Sequence[DraftEntry]) -> bool:
     """Return whether a field that is not mapped yet reads the name ``NA``, although ``na_values`` list it."""
     holds_names = field in entry.identifiers or entry.fields[field].reference is not None
     if not holds_names or _NA not in Markers(column.markers) or _list_own_markers(entry.get_definition(field)):
@@ -124,7 +124,8 @@ def _is_new_name(entry: DraftEntry, field: str, column: Column) -> bool:
     for known in (*entry.table.written, *entry.table.edited):
         if known.name == entry.kind.kind and any(mapped.name == field for mapped in known.fields):
             return False
-    return _has_any(entry, column, [_NA])
+    # The entry that creates a column's peers lacks the rows with markers.
+    return any(_has_any(other, column, [_NA]) for other in entries if other.row_set == entry.row_set)
 
 
 def _has_any(entry: DraftEntry, column: Column, texts: Sequence[str | int]) -> bool:
