@@ -77,8 +77,10 @@ def _list_own_markers(field: Attribute | Relationship) -> Sequence[str | int]:
     for name, markers in load_vocabulary().markers.items():
         if stem(field.name) in find_synonyms(name) or field.name.endswith(f"_{name}"):
             return markers
-    can_be_name = isinstance(field, Relationship) or field.traits.is_free_text or field.traits.has_choices
-    return [] if can_be_name or field.traits.type is ValueType.LIST else [_NA]
+    if isinstance(field, Relationship):
+        return []
+    can_be_name = field.traits.is_free_text or field.traits.has_choices or field.traits.type is ValueType.LIST
+    return [] if can_be_name else [_NA]
 
 
 def handle_markers(header: Mapping[str, Any], entries: Sequence[DraftEntry], schema: Schema) -> Mapping[str, Any]:
