@@ -24,7 +24,7 @@ from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListen
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
 
-from ledger.core.credentials import create_tls_context
+from ledger.core.credentials import create_tls_context, read_secret_file
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.kafka.aiokafka_internals import (
     cancel_producer_tasks,
@@ -203,13 +203,7 @@ def _build_options(settings: KafkaSettings) -> dict[str, Any]:
 def _read_password(settings: KafkaSettings) -> str:
     if settings.password_file is None:
         return settings.password.get_secret_value() if settings.password else ""
-    try:
-        return settings.password_file.read_text(encoding="utf-8").strip()
-    except (OSError, UnicodeDecodeError) as exc:
-        raise ConfigurationError(
-            f"Cannot read the Kafka password from {settings.password_file}.",
-            next_action="make the file readable for this user, or correct kafka.password_file",
-        ) from exc
+    return read_secret_file("kafka.password_file", settings.password_file)
 
 
 def _load_certificates(settings: KafkaSettings) -> ssl.SSLContext:

@@ -162,7 +162,7 @@ def test_settings_that_the_protocol_would_ignore_are_rejected(values: dict[str, 
     [
         ({"brokers": None}, "APPLY_LEDGER_KAFKA__BROKERS"),
         ({"security_protocol": "SSL", "cert_file": Path("missing")}, "Cannot load the certificates"),
-        ({"security_protocol": "SASL_SSL", "username": "a", "password_file": Path("missing")}, "Cannot read"),
+        ({"security_protocol": "SASL_SSL", "username": "a", "password_file": Path("missing")}, "cannot be read"),
     ],
 )
 async def test_incomplete_settings_are_reported_before_connecting(values: dict[str, Any], problem: str) -> None:

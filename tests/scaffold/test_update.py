@@ -83,6 +83,18 @@ def require_no_change(trial: Trial) -> None:
     assert read_files(trial) == before
 
 
+def test_update_reads_files_that_were_saved_again_on_windows(trial: Trial) -> None:
+    rows = start(trial)
+    for name in FILES:
+        (trial.folder / name).write_text(trial.read(name), encoding="utf-16", newline="\r\n")
+    assert "Nothing is new." in trial.run(*UPDATE)
+
+    add_custom_field(rows, "owner")
+    trial.run(*UPDATE)
+
+    assert b"{name: owner, mapping: custom_fields.owner}\r\n" in (trial.folder / "config.yml").read_bytes()
+
+
 @pytest.mark.parametrize("is_loaded", [True, False], ids=["loaded", "not loaded"])
 def test_update_adds_what_is_new_once_and_keeps_edits(trial: Trial, is_loaded: bool) -> None:
     rows = start(trial)
