@@ -110,7 +110,9 @@ async def test_revert_in_parts_equals_revert_of_the_whole_run(lab: RevertLab, se
     random, plan = Random(seed), plan_document if seed % 2 else plan_mapping
     await lab.execute(await plan(lab, random))
     before = await lab.dump()  # The previous test shows that the whole revert restores this.
-    run = await lab.execute(await plan(lab, random))
+    run = await plan(lab, random)
+    fail_at = random.randint(1, run.manifest.operations_count) if seed % 3 == 2 else 0
+    await lab.execute(run, fail_at=fail_at)
 
     for _ in range(1 + seed // 2 % 2):
         await revert_random_part(lab, run, random)
