@@ -62,7 +62,7 @@ async def list_frozen_merges(ledger: Ledger, selection: Selection) -> list[Froze
     freezes = [halt for halt in await _read_halts(ledger, selection) if halt.sync is None and halt.starts]
     found = []
     for merge in await ledger.history.list_merges(selection.binding.id):
-        if not selection.after < merge.position <= selection.until:
+        if not selection.includes_position(merge.position):
             continue
         # Compare times and not positions, because a merge can be recorded long after the freeze was lifted.
         for freeze in freezes:

@@ -52,7 +52,7 @@ class MergedRunCheck:
         binding_id = selection.binding.id
         merges = defaultdict(list)
         for merge in await ledger.history.list_merges(binding_id):
-            if selection.after < merge.position <= selection.until:
+            if selection.includes_position(merge.position):
                 merges[merge.branch_binding_id].append(merge)
         kinds = await ledger.history.list_node_kinds([binding_id]) if merges else []
         return cls(ledger, binding_id, merges, kinds)

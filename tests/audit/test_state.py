@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.bounds import parse_bound, resolve_lower_bound, resolve_upper_bound
+from ledger.audit.bounds import parse_bound, resolve_period, resolve_upper_bound
 from ledger.audit.state import list_state_changes, list_states
 from ledger.core.errors import UsageError
 from ledger.database.log import BindingRow
@@ -91,13 +91,14 @@ async def test_bounds_resolve_positions_and_timestamps(ledger: Ledger, row: Bind
     events = [event async for event in ledger.events.iter_all(row.id)]
     for event in (events[0], events[7], events[-1]):
         assert await resolve_upper_bound(ledger, row, event.recorded_at) == event.position
-        assert await resolve_lower_bound(ledger, row, event.recorded_at) == event.position - 1
+        assert await resolve_period(ledger, row, event.recorded_at, None) == [(event.position, row.head_position)]
         just_before = event.recorded_at - timedelta(microseconds=1)
         assert await resolve_upper_bound(ledger, row, just_before) == event.position - 1
     assert await resolve_upper_bound(ledger, row, datetime(1999, 1, 1, tzinfo=UTC)) == 0
     assert await resolve_upper_bound(ledger, row, 10**9) == row.head_position
     assert await resolve_upper_bound(ledger, row, None) == row.head_position
-    assert (await resolve_lower_bound(ledger, row, None), await resolve_lower_bound(ledger, row, 5)) == (0, 4)
+    assert await resolve_period(ledger, row, datetime.min.replace(tzinfo=UTC), 7) == [(1, 7)]
+    assert await resolve_period(ledger, row, 5, None) == [(5, row.head_position)]
 
 
 def test_invalid_bound_is_usage_error() -> None:
@@ -111,9 +112,10 @@ def test_invalid_bound_is_usage_error() -> None:
 
 
 async def test_date_without_dashes_is_not_taken_for_a_position(ledger: Ledger, row: BindingRow) -> None:
-    for resolve in (resolve_lower_bound, resolve_upper_bound):
+    bound = parse_bound("20261129", option="--from")
+    for start, end in ((bound, None), (None, bound)):
         with pytest.raises(UsageError, match="no event 20261129"):
-            await resolve(ledger, row, parse_bound("20261129", option="--at"))
+            await resolve_period(ledger, row, start, end)
 
 
 def test_upper_bound_includes_its_whole_second() -> None:
