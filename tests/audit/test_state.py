@@ -103,6 +103,7 @@ async def test_bounds_resolve_positions_and_timestamps(ledger: Ledger, row: Bind
 
 def test_invalid_bound_is_usage_error() -> None:
     assert parse_bound("17", option="--at") == 17
+    assert parse_bound(" 17 ", option="--at") == 17
     assert parse_bound("2026-11-29", option="--at") == datetime(2026, 11, 29, tzinfo=UTC)
     assert parse_bound("2026-11-29T18:05:00+01:00", option="--at") == datetime(2026, 11, 29, 17, 5, tzinfo=UTC)
     out_of_range = ("0001-01-01T00:00:00+14:00", "9999-12-31T23:59:59-14:00")
