@@ -17,6 +17,8 @@ A run can write the link's other end, such as the cable of a port, and a run can
 A list has no baseline if its other end has one. For example, the baseline of a cable's ``ends`` is the ``cable`` of
 each port. If a run finds a link at a port, the cable's list is therefore put together from the baselines of its ports.
 
+A run can also find that the whole object was deleted. Its plan says so, and the ownership record remembers it.
+
 These *found values* are not stored separately. They are computed on demand from the history of the ownership records.
 """
 
@@ -24,16 +26,18 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime
+from itertools import pairwise
 from typing import Any
 
 from pydantic import Field
 
 from ledger.audit.claims import describe_peer, read_named_nodes
 from ledger.audit.field_names import FieldNames, read_field_names
+from ledger.audit.found_lookups import AgreedFields, NodeLookups
 from ledger.audit.links import ReverseWrite, list_reverse_writes, read_link_ends
-from ledger.audit.state import read_node_names
+from ledger.audit.written_state import read_node_names
 from ledger.core.models import Position, View
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.link_ends import LinkEnds
@@ -77,6 +81,22 @@ class FoundValue(View):
     )
 
 
+class FoundDeletion(View):
+    """A run's finding that Infrahub no longer had an object. The ledger does not know who deleted the object."""
+
+    position: Position = Field(
+        description="The log position at the end of the run that found the object deleted. If the run was merged from "
+        "another branch, this is the position of the merge event."
+    )
+    recorded_at: datetime = Field(description="The end time of that run. The object was deleted at some earlier time.")
+    source: str
+    run_id: str
+    log_binding_id: int = Field(description="The ID of the destination whose event log records that run.")
+    has_returned: bool = Field(
+        description="Whether a later run has found the same object again, as after a restore of Infrahub."
+    )
+
+
 @dataclass(frozen=True, slots=True)
 class FoundHistory:
     """What runs have found on one object.
@@ -85,10 +105,28 @@ class FoundHistory:
         changes: The values that have replaced another value or a blank, oldest first.
         current: The values that no write has replaced since, by field. They include adopted values, which the object
             had before any source mapped their field, and which are therefore not changes.
+        deletions: Each time that the object was found deleted, oldest first.
     """
 
     changes: list[FoundValue]
     current: dict[str, FoundValue]
+    deletions: Sequence[FoundDeletion] = ()
+
+    @property
+    def deletion(self) -> FoundDeletion | None:
+        """The finding that the object is deleted, unless it has returned since."""
+        return next((deletion for deletion in self.deletions if not deletion.has_returned), None)
+
+
+@dataclass(frozen=True, slots=True)
+class _Search:
+    """A search of one binding's log, up to the position ``at``. Found fields get the names in ``field_names``."""
+
+    ledger: Ledger
+    binding_id: int
+    at: int
+    field_names: FieldNames
+    agreed: AgreedFields
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,26 +150,70 @@ async def read_found_values(
     ledger: Ledger, binding_id: int, node_ids: Collection[str], at: int = END_OF_LOG
 ) -> dict[str, FoundHistory]:
     """Return what runs have found on each of some nodes up to a position, by node id."""
-    replays = await _replay_objects(ledger, binding_id, node_ids, at)
+    field_names = await read_field_names(ledger, binding_id, at)
+    histories = await _find_histories(_Search(ledger, binding_id, at, field_names, AgreedFields(ledger)), node_ids)
+    return await _name_peers(ledger, binding_id, histories, at)
+
+
+async def read_current_found_values(
+    ledger: Ledger, binding_id: int, node_ids: Collection[str], at: int, field_names: FieldNames, agreed: AgreedFields
+) -> dict[str, FoundHistory]:
+    """Return what :func:`read_found_values` does, but without the ``changes``, whose names take further queries."""
+    histories = await _find_histories(_Search(ledger, binding_id, at, field_names, agreed), node_ids)
+    current = {node_id: replace(history, changes=[]) for node_id, history in histories.items()}
+    return await _name_peers(ledger, binding_id, current, at)
+
+
+async def _find_histories(search: _Search, node_ids: Collection[str]) -> dict[str, FoundHistory]:
+    """Return the history of each node, with node ids as the values of links."""
+    replays = await _replay_objects(search, node_ids)
+    deletions = await _find_deletions(search, replays)
     histories = {node_id: FoundHistory([], {}) for node_id in node_ids}
     for node_id, replay in replays.items():
-        histories[node_id] = replay.found
+        histories[node_id] = replace(replay.found, deletions=deletions.get(node_id, ()))
 
-    for node_id, other_end in await _find_at_other_ends(ledger, binding_id, replays, node_ids, at):
+    for node_id, other_end in await _find_at_other_ends(search, replays, node_ids):
         history = histories[node_id]
         history.changes.extend(other_end.changes)
         history.changes.sort(key=lambda found: found.position)
         history.current.update(other_end.current)
-    return await _name_peers(ledger, binding_id, histories, at)
+    return histories
 
 
-async def _replay_objects(
-    ledger: Ledger, binding_id: int, node_ids: Collection[str], at: int
-) -> dict[str, _ObjectReplay]:
+async def _find_deletions(search: _Search, replays: Mapping[str, _ObjectReplay]) -> dict[str, list[FoundDeletion]]:
+    """Return the found deletions of the nodes that have any, oldest first."""
+    deletions: dict[str, list[FoundDeletion]] = defaultdict(list)
+    for node_id, replay in replays.items():
+        for previous, version in pairwise(replay.versions):
+            if version.run is not None and version.owned.is_gone and not previous.owned.is_gone:
+                deletions[node_id].append(_build_returned_deletion(version, version.run))
+    if not deletions:
+        return {}
+
+    # The versions do not show every return, because an ownership record ends when it has nothing left to say.
+    latest = await search.ledger.ownership.read_at(search.binding_id, search.at, deletions.keys())
+    for node_id, owned in latest.items():
+        if owned.is_gone:
+            deletions[node_id][-1] = deletions[node_id][-1].model_copy(update={"has_returned": False})
+    return deletions
+
+
+def _build_returned_deletion(version: OwnershipVersion, run: EndedRun) -> FoundDeletion:
+    return FoundDeletion(
+        position=version.position,
+        recorded_at=run.ended_at,
+        source=run.source,
+        run_id=run.run_id,
+        log_binding_id=run.log_id,
+        has_returned=True,
+    )
+
+
+async def _replay_objects(search: _Search, node_ids: Collection[str]) -> dict[str, _ObjectReplay]:
     """Return the finished replay of each node that has ever had an ownership record, by node id."""
+    ledger, binding_id, at = search.ledger, search.binding_id, search.at
     versions = await ledger.ownership.list_versions(binding_id, node_ids, at)
     writes = await ledger.history.list_own_writes(binding_id, node_ids, at)
-    field_names = await read_field_names(ledger, binding_id, at)
     is_branch = await ledger.ownership.read_base(binding_id, at) is not None
 
     ends = await read_link_ends(ledger, binding_id, {version.node_id: version.owned.kind for version in versions})
@@ -144,14 +226,28 @@ async def _replay_objects(
         steps_by_node[step.node_id].append(step)
     first_versions = {version.node_id: version for version in reversed(versions)}
 
+    lookups = NodeLookups(ledger, binding_id)
+    for version in versions:
+        lookups.expect(version.position, [version.node_id, *_list_peers(version.owned)])
+    for node_id, first in first_versions.items():
+        lookups.expect(first.position - 1, [node_id])
+
     replays = {}
     for node_id, first in first_versions.items():
-        inherited = await ledger.ownership.read_at(binding_id, first.position - 1, [node_id]) if is_branch else {}
+        inherited = await lookups.read_ownership(first.position - 1, [node_id]) if is_branch else {}
         initial = inherited.get(node_id) or ObjectOwnership(kind=first.owned.kind)
         start = OwnershipVersion(node_id, first.position - 1, initial, run=None)
-        replays[node_id] = _ObjectReplay(ledger, binding_id, field_names, ends, start)
+        replays[node_id] = _ObjectReplay(search, lookups, ends, start)
         await replays[node_id].run(steps_by_node[node_id])
     return replays
+
+
+def _list_peers(owned: ObjectOwnership) -> list[str]:
+    """Return every peer that the claims or the baselines of an object can have."""
+    peer_ids = owned.baseline_overrides.list_peers()
+    for claim in owned.claims.values():
+        peer_ids += claim.list_peers()
+    return peer_ids
 
 
 def _get_position(step: _Step) -> int:
@@ -205,7 +301,7 @@ async def _name_peers(
     for node_id, history in histories.items():
         changes = [name(found, found.position) for found in history.changes]
         current = {field: name(found, at) for field, found in history.current.items()}
-        named[node_id] = FoundHistory(changes, current)
+        named[node_id] = replace(history, changes=changes, current=current)
     return named
 
 
@@ -220,12 +316,10 @@ class _ObjectReplay:
         versions: The versions of its ownership, oldest first.
     """
 
-    def __init__(
-        self, ledger: Ledger, binding_id: int, field_names: FieldNames, ends: LinkEnds, start: OwnershipVersion
-    ) -> None:
-        self._ledger = ledger
-        self._binding_id = binding_id
-        self._field_names = field_names
+    def __init__(self, search: _Search, lookups: NodeLookups, ends: LinkEnds, start: OwnershipVersion) -> None:
+        self._field_names = search.field_names
+        self._agreed = search.agreed
+        self._lookups = lookups
         self._ends = ends
         self._previous = start
         self._last_writes: dict[str, FieldWrite] = {}  # For a link, to either of its ends.
@@ -308,8 +402,7 @@ class _ObjectReplay:
         if self._previous.owned.is_empty:  # No value was expected yet, so there is no edit to keep.
             return True
         # While an edit is kept, the source's value becomes the baseline, although Infrahub has never had it.
-        repairs = await self._ledger.approvals.find_kept_edits(self._binding_id, [version.node_id], version.position)
-        for repair in repairs:
+        for repair in await self._lookups.list_kept_edits(version.position, [version.node_id]):
             line = repair.change.line
             if line is not None and name in repair.kept_fields and same_bytes(value, line.differences[name].desired):
                 return False
@@ -359,7 +452,7 @@ class _ObjectReplay:
         # A list can name a peer whose own end belongs to another source, and which is therefore linked elsewhere.
         reverse_names = self._ends.list_reverse_names(kind, name)
         if reverse_names and not self._ends.is_single(kind, name):
-            peers = await self._ledger.ownership.read_at(self._binding_id, version.position, peer_ids)
+            peers = await self._lookups.read_ownership(version.position, peer_ids)
             for peer in peers.values():
                 links = peer.get_baseline().links
                 if any(links[reverse_name] != node_id for reverse_name in reverse_names & links.keys()):
@@ -368,8 +461,7 @@ class _ObjectReplay:
             return True
 
         # While an edit of either end is kept, the source's link becomes the baseline without being in Infrahub.
-        targets = [node_id, *peer_ids]
-        for repair in await self._ledger.approvals.find_kept_edits(self._binding_id, targets, version.position):
+        for repair in await self._lookups.list_kept_edits(version.position, [node_id, *peer_ids]):
             names, wanted = ({name}, peer_ids) if repair.target == node_id else (reverse_names, {node_id})
             kept_peers = repair.change.line.peer_ids if repair.change.line else {}
             for kept_name in names.intersection(repair.kept_fields):
@@ -382,8 +474,7 @@ class _ObjectReplay:
         found = self.found.current.get(field)
         if found is None or lost_ids.isdisjoint(found.peer_ids or ()):
             return
-        lost = await self._ledger.history.list_nodes([self._binding_id], lost_ids)
-        remaining = set(found.peer_ids or ()) - {node.key for node in lost if node.is_deleted}
+        remaining = set(found.peer_ids or ()) - await self._lookups.select_deleted(lost_ids, END_OF_LOG)
         self._last_peers[field] = remaining
         if remaining or field in self._last_writes:  # Without this value, the older write would seem to be current.
             self.found.current[field] = _replace_peers(found, remaining)
@@ -402,8 +493,7 @@ class _ObjectReplay:
 
     async def _was_agreed(self, name: str, version: OwnershipVersion, run: EndedRun) -> bool:
         """Return whether the plan saw that a value was gone. A baseline can also vanish with a claim or a peer."""
-        claims = await self._ledger.changes.read_claims_with(LoggedRun(run.log_id, run.run_id), "agreed")
-        return version.node_id in claims and name in claims[version.node_id].agreed
+        return await self._agreed.includes(LoggedRun(run.log_id, run.run_id), version.node_id, name)
 
     def _add_found(self, found: FoundValue, run: EndedRun, *, is_first_value: bool) -> bool:
         """Record a found value, and return whether it is a change rather than an adopted value."""
@@ -422,13 +512,14 @@ class _ObjectReplay:
 
 
 async def _find_at_other_ends(
-    ledger: Ledger, binding_id: int, replays: Mapping[str, _ObjectReplay], node_ids: Collection[str], at: int
+    search: _Search, replays: Mapping[str, _ObjectReplay], node_ids: Collection[str]
 ) -> list[tuple[str, FoundHistory]]:
     """Return what runs have found in each list that has its baseline on its peers, with the id of the list's node.
 
     As with a written link, this covers a list that a run has written, or that describes its object. It does not cover
     a list that merely has the objects which refer to a node, such as the devices of a site.
     """
+    ledger, binding_id, at = search.ledger, search.binding_id, search.at
     nodes = await read_named_nodes(ledger, binding_id, set(node_ids))
     ends = await read_link_ends(ledger, binding_id, {node.key: node.kind for node in nodes.values()})
     writes = await _list_link_writes(ledger, binding_id, ends, nodes, at)
@@ -445,7 +536,7 @@ async def _find_at_other_ends(
 
     peer_ids = await ledger.links.read_linking_nodes(binding_ids, fields.keys(), _list_peer_kinds(ends, nodes, fields))
     all_peer_ids: set[str] = set().union(*peer_ids.values())
-    peer_replays = await _replay_objects(ledger, binding_id, all_peer_ids, at)
+    peer_replays = await _replay_objects(search, all_peer_ids)
     found_links = _group_by_other_end(ends, nodes, fields, peer_replays.values())
 
     affected = {node_id: nodes[node_id] for node_id, _ in found_links}
@@ -453,10 +544,16 @@ async def _find_at_other_ends(
     for reverse in await list_reverse_writes(ledger, binding_id, ends, list(affected.values()), fields, until=at):
         reverse_writes[reverse.node_id, reverse.field].append(reverse)
 
+    lookups = NodeLookups(ledger, binding_id)
+    for (node_id, field), links in found_links.items():
+        for position in {link.found.position for link in links}:
+            lookups.expect(position, peer_ids[node_id])
+        lookups.expect(at, [reverse.peer.key for reverse in reverse_writes[node_id, field]])
+
     histories = []
     for end, links in found_links.items():
         node_id, field = end
-        peer_list = _PeerList(ledger, binding_id, ends, nodes[node_id], field, peer_ids[node_id])
+        peer_list = _PeerList(lookups, binding_id, ends, nodes[node_id], field, peer_ids[node_id])
         history = await peer_list.build_history(links, writes.get(end, []), reverse_writes[end], at)
         if end not in written_links:  # ``blame`` does not show such a list for a written link either.
             history.current.clear()
@@ -522,7 +619,7 @@ def _group_by_other_end(
 class _PeerList:
     """A list of ``node`` that has its baseline on its peers. ``candidates`` are the nodes that it may ever have had."""
 
-    ledger: Ledger
+    lookups: NodeLookups
     binding_id: int
     ends: LinkEnds
     node: Node
@@ -566,10 +663,7 @@ class _PeerList:
                 peers.add(reverse.peer.key)
             else:
                 peers.discard(reverse.peer.key)
-        for peer in await self.ledger.history.list_nodes([self.binding_id], peers):
-            if peer.deleted_position is not None and peer.deleted_position <= at:
-                peers.discard(peer.key)
-        return peers
+        return peers - await self.lookups.select_deleted(peers, at)
 
     def _was_deleted_before(self, position: int) -> bool:
         if self.node.binding_id != self.binding_id or self.node.deleted_position is None:
@@ -578,7 +672,7 @@ class _PeerList:
 
     async def _read_peers(self, position: int) -> set[str]:
         peers = set()
-        candidates = await self.ledger.ownership.read_at(self.binding_id, position, self.candidates)
+        candidates = await self.lookups.read_ownership(position, self.candidates)
         for peer_id, owned in candidates.items():
             for name, linked_ids in _collect_peers(owned.get_baseline()).items():
                 is_other_end = self.ends.get_reverse_fields(owned.kind, name).get(self.node.kind) == self.field

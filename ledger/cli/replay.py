@@ -201,7 +201,10 @@ def _print_changes(records: Sequence[Record]) -> None:
 
 
 def _print_objects(records: Sequence[Record], columns: Sequence[str], *, footer: str) -> None:
-    _print_rows([_describe_object(record) for record in records], columns, spare=("recorded_at", "run_id"))
+    rows = [_describe_object(record) for record in records]
+    if any(row["found"] for row in rows):
+        columns = (*columns, "found")
+    _print_rows(rows, columns, spare=("recorded_at", "run_id"))
     # Show the positions that times, or positions past the head, were resolved to.
     footers = {f"{record['url']} [{record['branch']}]: {footer.format_map(record)}" for record in records}
     for line in sorted(footers):
@@ -214,7 +217,12 @@ def _describe_object(record: Record) -> Record:
         "name": format_name(record["identity"], kind=record["kind"]),
         "in_doubt": record["in_doubt"] or None,
     }
-    if not record["fields"] and record["delete_recorded"]:
+    found = [name for name in record["found"] if name in record["fields"]]
+    row["found"] = ", ".join(found) or None
+    if record["found_deletion"]:
+        row |= {"fields": "found deleted in Infrahub", "found": None}
+        row |= {key: record["found_deletion"][key] for key in ("position", "recorded_at", "run_id")}
+    elif not record["fields"] and record["delete_recorded"]:
         row["fields"] = "left alone: not in the source"
     return row
 
@@ -226,7 +234,7 @@ def _print_rows(rows: Sequence[Record], columns: Sequence[str], *, spare: Sequen
     if len({row["branch"] for row in rows}) > 1:  # Each branch has positions of its own.
         columns = ("branch", *columns)
     shortened = [{**row, "recorded_at": shorten_timestamp(row["recorded_at"])} for row in rows]
-    print_table(shortened, columns, spare=spare, folded=("details", "fields"))
+    print_table(shortened, columns, spare=spare, folded=("details", "fields", "found"))
 
 
 def summarize_event(kind: str, body: object) -> str:

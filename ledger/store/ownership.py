@@ -343,6 +343,11 @@ class OwnershipQueries:
             versions.append(OwnershipVersion(row["node_id"], row["position"], owned, run))
         return versions
 
+    async def list_changed_node_ids(self, binding_id: int, after: int, until: int) -> list[str]:
+        """Return the nodes whose ownership has changed after one position and up to another."""
+        rows = await self._session.fetch_all("nodes_with_changed_ownership", binding_id, after + 1, until)
+        return [row["node_id"] for row in rows]
+
     async def read_at(self, binding_id: int, position: int, node_ids: Collection[str]) -> Mapping[str, ObjectOwnership]:
         """Return the ownership that some nodes had after the event at a position."""
         base = await read_base(self._session, binding_id, position)
@@ -363,8 +368,7 @@ class OwnershipQueries:
         if not ends:
             return RunOwnership({}, {}, set())
         first, last = ends[0], ends[-1]
-        rows = await self._session.fetch_all("nodes_with_changed_ownership", binding_id, first, last)
-        touched = {row["node_id"] for row in rows}
+        touched = set(await self.list_changed_node_ids(binding_id, first - 1, last))
         before = await self.read_at(binding_id, first - 1, touched.union(node_ids))
         after = await self.read_at(binding_id, last, touched.union(node_ids))
         changed = {node_id for node_id in touched if not same_bytes(_dump(before, node_id), _dump(after, node_id))}

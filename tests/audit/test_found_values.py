@@ -12,7 +12,10 @@ from ledger import Policy
 from ledger.app.tokens import Role
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import get_node
+from ledger.audit.state import list_state_changes, list_states
+from ledger.database.connections import Session
 from ledger.plan.describe import SENSITIVE
+from ledger.store.history import END_OF_LOG
 from tests.ownership.test_renamed_fields import build_schema, change_schema
 from tests.support.harness.lab import Inventory, Lab
 from tests.support.harness.network import Network, cli, net
@@ -44,6 +47,11 @@ async def read_blame(lab: Lab, at: int | None = None) -> Blame:
         return await get_blame(ledger, await get_node(ledger, lab.pipeline.binding_id, lab.find("h").id), at=at)
 
 
+async def read_states(lab: Lab, at: int = END_OF_LOG) -> list[dict[str, Any]]:
+    async with lab.pipeline.open_ledger() as ledger:
+        return [state.to_dict() for state in await list_states(ledger, lab.pipeline.binding_id, at)]
+
+
 def list_found(history: History) -> list[tuple[str, Any]]:
     return [(item.field, item.value) for item in history.found]
 
@@ -68,6 +76,69 @@ async def test_value_is_found_until_the_next_write(lab: Lab, old: str | None, ne
     found_by_time = [get_found(await read_blame(lab, at)) for at in (position - 1, position, None)]
     assert found_by_time == [{}, {"note": new}, {}]
     assert (await read_blame(lab, position)).get_field("note").value == old
+
+
+@pytest.mark.parametrize("new", ["new", None])
+async def test_state_has_a_found_value_until_the_next_write(lab: Lab, new: str | None) -> None:
+    await lab.sync("sheet", host(note="old"))
+    await correct_on_both_sides(lab, note=new)
+    await lab.sync("sheet", host(note="written"))
+    [found] = (await read_history(lab)).found
+
+    [before], [during], [after] = [
+        await read_states(lab, at) for at in (found.position - 1, found.position, END_OF_LOG)
+    ]
+    assert [state["fields"]["note"] for state in (before, during, after)] == ["old", new, "written"]
+    assert [list(state["found"]) for state in (before, during, after)] == [[], ["note"], []]
+    assert during["found"]["note"]["run_id"] == found.run_id
+    async with lab.pipeline.open_ledger() as ledger:
+        [change] = await list_state_changes(ledger, lab.pipeline.binding_id, found.position - 1, found.position)
+    assert change.list_fields() == {"note": {"before": "old", "after": new}}
+
+
+async def test_state_has_an_adopted_object_that_was_never_written(lab: Lab) -> None:
+    lab.pipeline.add("LabHost", name="h", note="a", community="secret")
+    await lab.sync("sheet", host(note="a", community="secret"))
+
+    [state] = await read_states(lab)
+    assert state["fields"] == {"name": "h", "note": "a", "community": SENSITIVE}
+    assert state["found"].keys() == state["fields"].keys()
+    assert state["run_id"] is None
+
+
+async def test_state_needs_no_query_for_each_object(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    queries: list[str] = []
+    fetch_all = Session.fetch_all
+
+    async def record(session: Session, name: str, *arguments: Any, **options: Any) -> Any:
+        queries.append(name)
+        return await fetch_all(session, name, *arguments, **options)
+
+    async def count_queries(*numbers: int) -> int:
+        """Change some switches and their cables on both sides, and count the queries for the state."""
+        for number in numbers:
+            device, cable = f"sw{number}", f"cable{number}"
+            edit(net, device, note="both", tags=[net.find("new")])
+            net.rows[device] |= {"note": "both", "tags": ["new"]}
+            edit(net, cable, ends=[net.find(f"{device}:3")])
+            net.rows[cable]["ends"] = [f"{device}:3"]
+        assert not (await net.sync()).plan.counts["update"]
+        ledger = await net.context.get_ledger()
+        queries.clear()
+        with monkeypatch.context() as patch:
+            patch.setattr(Session, "fetch_all", record)
+            states = await list_states(ledger, 1, END_OF_LOG)
+        assert sum("ends" in state.found for state in states) == max(numbers)
+        return len(queries)
+
+    for number in range(1, 6):
+        for port in (2, 3):
+            net.add("ports", f"sw{number}:{port}", device=f"sw{number}")
+        net.add("cables", f"cable{number}", label=f"cable{number}", ends=[f"sw{number}:2"], unmapped_ends=[])
+    await net.sync()
+    one_run = await count_queries(1)
+    per_run = await count_queries(2) - one_run
+    assert await count_queries(3, 4, 5) == one_run + 2 * per_run
 
 
 async def test_each_found_value_is_on_one_page_even_if_it_was_written_before(lab: Lab) -> None:
@@ -175,7 +246,11 @@ async def test_found_value_is_shown_for_its_object_and_is_not_a_write(
 
     for option in (("--actor", "bystander"), ("--reason", "CHG-1"), ("--to", str(remote.found[0].position - 1))):
         assert "after-fix" not in net.cli.expect(0, "history", "LabDevice", "sw3", *option)
-    assert "after-fix" not in json.dumps([net.cli.read(0, "history"), net.cli.read(0, "replay", "--state")])
+    assert "after-fix" not in json.dumps(net.cli.read(0, "history"))
+    for selection in ((), ("--kind", "LabDevice"), ("--identity", net.find("sw3")), ("--export", "evidence")):
+        states = net.cli.read(0, "replay", "--state", *selection)
+        assert [state["fields"]["note"] for state in states if "note" in state["found"]] == ["after-fix"]
+    assert "found" in net.cli.expect(0, "replay", "--state")
     assert "run.applied" not in net.cli.expect(0, "replay", "--identity", net.find("sw3"), "--output", "json")
 
 
@@ -188,6 +263,12 @@ async def read_found_links(net: Network, name: str) -> tuple[list[tuple[str, set
 
     [history] = await net.app.history(net.find(name))
     [blame] = await net.app.blame(net.find(name))
+    [state] = [
+        state
+        for state in await list_states(await net.context.get_ledger(), 1, END_OF_LOG)
+        if state.node.key == blame.node.key
+    ]
+    assert {field: state.fields[field] for field in state.found} == get_found(blame)
     changes = [(field, list_names(value)) for field, value in list_found(history)]
     return changes, {field: list_names(value) for field, value in get_found(blame).items()}
 
