@@ -100,7 +100,7 @@ async def test_finding_leaves_the_claim_of_another_source(lab: Lab) -> None:
     first = await lab.sync("sheet", WITHOUT_H)
     assert (await lab.read_ownership()).objects[node_id].claimants == ["netbox"]
 
-    assert (await lab.sync("netbox", BOTH)).counts["create"] == 1
+    assert (await lab.sync("netbox", BOTH, config={"on_drift": "overwrite"})).counts["create"] == 1
     [deletion] = (state["found_deletion"] for state in await read_states(lab) if state["found_deletion"])
     assert deletion["run_id"] == first.run_id
 
@@ -139,19 +139,22 @@ async def test_deletion_that_a_proposal_has_found_arrives_with_its_merge(net: Ne
     assert [found.run_id for found in history.found_deletions] == [proposed.plan.run_id]
 
 
-async def test_object_that_returns_with_its_id_exists_again(lab: Lab) -> None:
-    await lab.sync("sheet", BOTH)
-    await lab.sync("sheet", WITHOUT_H)
-    node = lab.find("h")
-    nodes = lab.pipeline.sandbox.store.branches[lab.pipeline.branch].nodes
-    del nodes[node.id]
-    await lab.sync("sheet", WITHOUT_H)
-    assert await list_gone(lab) == [node.id]
+async def test_object_that_a_restore_brings_back_exists_again(net: Network) -> None:
+    store, node_id = net.cli.sandbox.store, net.find("spare")
+    net.delete("spare", hold=False)
+    await net.sync(PlanOptions())
+    backup = store.back_up()
+    store.delete(node_id, branch="main")
+    await net.sync(PlanOptions())
+    store.restore(backup)
+    await net.sync(PlanOptions())
 
-    nodes[node.id] = node
-    await lab.sync("sheet", WITHOUT_H)
-    assert await list_gone(lab) == []
-    assert (await lab.read_ownership()).objects[node.id].created_by == "sheet"
+    [history] = await net.app.history(node_id)
+    assert [found.has_returned for found in history.found_deletions] == [True]
+    [state] = net.cli.read(0, "replay", "--state", "--identity", node_id)
+    assert state["found_deletion"] is None
+    await net.sync()
+    assert "spare" not in net.read()  # The ledger still knows that it has created the object.
 
 
 @pytest.mark.parametrize("kind", ["LabHost", "LabTag"])
