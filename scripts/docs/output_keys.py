@@ -83,6 +83,7 @@ _BUILDERS = (
     _Builder("review resources.", document._build_resource, "Deletes"),
     _Builder("review resources.cascade.", document._build_removed_object, "Deletes"),
     _Builder("state ", ObjectState.to_dict, "Deletes"),
+    _Builder("state ", ObjectState.to_dict, "State"),
     _Builder("state in_doubt.", ObjectState.list_doubts, "Deletes"),
 )
 

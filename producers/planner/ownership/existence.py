@@ -34,8 +34,10 @@ def mark_gone_nodes(
         return marked
 
     for node_id, is_gone in sorted(findings.items()):
-        state, claim = context.claims.get(node_id), context.claims.get_own_claim(node_id)
+        state = context.claims.get(node_id)
         if state is not None:
+            # The claim stays as it is, as for a manual deletion that a person has kept.
+            claim = state.claims[context.source] if node_id in context.claims.own else None
             contested = state.find_contested(context.source, claim)
             target = TargetId(node_id)
             marked.append(ClaimChange(kind=state.kind, node=target, claim=claim, contested=contested, is_gone=is_gone))
