@@ -60,7 +60,7 @@ class NodeLookups:
             for repair in await self._ledger.approvals.find_kept_edits(self._binding_id, expected, position):
                 by_node[repair.target].append(repair)
             self._kept_edits[position] = by_node
-        repairs = []
+        repairs: list[HeldChange] = []
         for node_id in node_ids:
             repairs += self._kept_edits[position].get(node_id, ())
         return repairs
