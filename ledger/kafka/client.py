@@ -6,6 +6,8 @@ that producer.
 
 Messages that a discarded client had queued may or may not arrive. The caller therefore sends them again, and readers
 ignore the duplicates (G7).
+
+No producer or consumer creates a topic, even if the brokers would. Only ``kafka init`` knows the right settings.
 """
 
 from __future__ import annotations
@@ -15,15 +17,22 @@ import logging
 import ssl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRebalanceListener
 from aiokafka.admin import AIOKafkaAdminClient
 from aiokafka.errors import KafkaError, UnknownTopicOrPartitionError
 
-from ledger.core.credentials import create_tls_context
+from ledger.core.credentials import create_tls_context, read_secret_file
 from ledger.core.errors import ConfigurationError, UnavailableError
-from ledger.kafka.aiokafka_internals import cancel_producer_tasks, get_client, screen_fetches
+from ledger.kafka.aiokafka_internals import (
+    cancel_producer_tasks,
+    fetch_topic_id,
+    forbid_topic_creation,
+    get_client,
+    screen_fetches,
+)
 from ledger.kafka.batches import screen_batches
 from ledger.kafka.messages import MAX_MESSAGE_BYTES
 from ledger.kafka.settings import KafkaSettings
@@ -35,6 +44,14 @@ _CLOSE_TIMEOUT = 2.0
 
 _METADATA_MAX_AGE_MS = 10_000
 """How soon a consumer notices new partitions. aiokafka's default is five minutes."""
+
+
+@dataclass(frozen=True, slots=True)
+class SetupWarning:
+    """Something on the brokers that may cause trouble, or that could not be checked."""
+
+    message: str
+    next_action: str
 
 
 @asynccontextmanager
@@ -84,6 +101,7 @@ async def open_producer(settings: KafkaSettings) -> AsyncIterator[AIOKafkaProduc
     producer = AIOKafkaProducer(
         enable_idempotence=True, acks="all", max_request_size=MAX_MESSAGE_BYTES, **_build_options(settings)
     )
+    forbid_topic_creation(producer.client)
     try:
         async with call_brokers(settings, "connect"):
             await producer.start()
@@ -108,10 +126,15 @@ async def open_consumer(
         max_poll_records=100,
         **_build_options(settings),
     )
+    client = get_client(consumer)
+    forbid_topic_creation(client)
     screen_fetches(consumer, screen_batches)
     consumer.subscribe([settings.commits_topic], listener=listener)
     try:
         async with call_brokers(settings, f"subscribe to '{settings.commits_topic}'"):
+            # While start() waits for a missing topic, it logs ten errors a second. This raises one at once.
+            await client.bootstrap()
+            await fetch_topic_id(client, settings.commits_topic)
             await consumer.start()
         yield consumer
     finally:
@@ -123,6 +146,7 @@ async def open_reader(settings: KafkaSettings) -> AsyncIterator[AIOKafkaConsumer
     """Connect a consumer that has no group and no partitions yet. Raises the same errors as :func:`open_producer`."""
     # A request for offsets queues behind the fetch that is waiting for messages, so that wait is short.
     consumer = AIOKafkaConsumer(auto_offset_reset="earliest", fetch_max_wait_ms=100, **_build_options(settings))
+    forbid_topic_creation(get_client(consumer))
     try:
         async with call_brokers(settings, "connect"):
             await consumer.start()
@@ -179,13 +203,7 @@ def _build_options(settings: KafkaSettings) -> dict[str, Any]:
 def _read_password(settings: KafkaSettings) -> str:
     if settings.password_file is None:
         return settings.password.get_secret_value() if settings.password else ""
-    try:
-        return settings.password_file.read_text(encoding="utf-8").strip()
-    except (OSError, UnicodeDecodeError) as exc:
-        raise ConfigurationError(
-            f"Cannot read the Kafka password from {settings.password_file}.",
-            next_action="make the file readable for this user, or correct kafka.password_file",
-        ) from exc
+    return read_secret_file("kafka.password_file", settings.password_file)
 
 
 def _load_certificates(settings: KafkaSettings) -> ssl.SSLContext:

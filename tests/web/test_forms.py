@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
+from datetime import UTC, datetime
 
 import pytest
 from playwright.async_api import Locator, Page, expect
@@ -139,10 +140,33 @@ async def verify_and_freeze(session: Session) -> None:
 @submits("sync_macros.html", "sync_macros.html")
 async def control_schedule(session: Session) -> None:
     await session.window.open("/syncs/net")
-    await session.submit_with_reason("Pause", "Paused by")
+    await session.page.get_by_label("Reason to pause").fill("CHG-1")
+    await session.submit("Pause", "Paused by")
     await session.submit_with_reason("Unpause", "Sync now")
+    await session.page.get_by_label("Reason (optional)").fill("CHG-2")
     await session.submit("Sync now", "due now")
-    assert (await session.site.get_status()).triggered
+    schedules = (await session.site.context.get_ledger()).schedules
+    assert await schedules.claim_pass("net", "worker", 60, datetime(2999, 1, 1, tzinfo=UTC))
+    [reason] = await schedules.list_pass_reasons("net")
+    assert reason.endswith(": CHG-2")
+    await schedules.release_pass("net", "worker", repeat=False)
+
+
+@submits("_revert_part.html", "_revert_part.html")
+async def plan_partial_reverts(session: Session) -> None:
+    page, path = session.page, f"/bindings/1/runs/{session.update}"
+    await session.window.open(path)
+    await session.window.require_accessible()
+    await session.submit("sw2 LabDevice", "--only=LabDevice sw2")
+    await expect(page.locator("#list")).not_to_contain_text("sw1")
+
+    await session.window.open(path)
+    await session.submit("Plan this part…", "Nothing is selected", status=422)
+    await page.get_by_label("Object or kind").fill("sw9")
+    await session.submit("Plan this part…", "No revert was planned", status=404)
+    await expect(page.get_by_label("Object or kind")).to_have_value("sw9")
+    await page.get_by_label("Object or kind").fill("sw1")
+    await session.submit("Plan this part…", "--only=sw1")
 
 
 @submits("_run.html", "_commit_form.html", "stop.html", "resume.html")
@@ -230,7 +254,7 @@ async def test_every_form_works_in_a_browser(context: Context, cli: CommandLine,
             net.add("ports", f"{switch}:{number}", device=switch)
     net.write()
     await site.sync()
-    net.rows["sw1"]["note"] = "second"
+    net.rows["sw1"]["note"] = net.rows["sw2"]["note"] = "second"
     update = (await net.sync()).plan.run.rpartition("/")[2]
 
     async with (
