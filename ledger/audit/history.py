@@ -27,12 +27,13 @@ from ledger.audit.claims import (
     read_claimed_nodes,
 )
 from ledger.audit.field_names import read_field_names
-from ledger.audit.found_values import FoundValue, read_found_values
+from ledger.audit.found_values import FoundDeletion, FoundValue, read_found_values
 from ledger.audit.keeps import KeepDecision, read_keeps
 from ledger.audit.links import ReverseWrite, list_link_changes
 from ledger.audit.resumptions import find_resumption, read_starts
 from ledger.audit.signoff import Signoff
-from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state, read_node_names
+from ledger.audit.state import ObjectState, get_state
+from ledger.audit.written_state import find_outcomes_by_name, read_node_names
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
@@ -180,7 +181,7 @@ class HistoryEntry(Maskable):
         return self.model_copy(update={"changes": changes, "cause": cause})
 
 
-TimelineItem = HistoryEntry | FoundValue | KeepDecision
+TimelineItem = HistoryEntry | FoundValue | FoundDeletion | KeepDecision
 
 
 class History(View):
@@ -193,6 +194,9 @@ class History(View):
         default_factory=list,
         description="The values that changed in a source but needed no write, because Infrahub already had them. "
         "The newest value is first.",
+    )
+    found_deletions: list[FoundDeletion] = Field(
+        default_factory=list, description="Each time that a run found the object deleted in Infrahub, newest first."
     )
     keeps: list[KeepDecision] = Field(
         default_factory=list,
@@ -208,8 +212,8 @@ class History(View):
     )
 
     def list_timeline(self) -> list[TimelineItem]:
-        """Return the attempts, the found values and the decisions to keep the object together, newest first."""
-        items: list[TimelineItem] = [*self.keeps, *self.found, *self.entries]
+        """Return the attempts, what runs have found and the decisions to keep the object together, newest first."""
+        items: list[TimelineItem] = [*self.keeps, *self.found_deletions, *self.found, *self.entries]
         return sorted(items, key=lambda item: item.position, reverse=True)
 
 
@@ -300,6 +304,9 @@ class Blame(View):
         description="The latest planned deletion of the object that was only recorded in the ledger, and not "
         "executed in Infrahub."
     )
+    found_deletion: FoundDeletion | None = Field(
+        default=None, description="Set if a run has found the object deleted in Infrahub, and it has not returned."
+    )
     kept_deletion: KeptEdit | None = Field(
         default=None,
         description="Set if the object was deleted manually in Infrahub, and a person chose not to recreate it.",
@@ -335,6 +342,7 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
         former_names=_list_former_names(node, names),
         entries=list(entries.values()),
         found=[item for item in reversed(found[node.key].changes) if item.position in page],
+        found_deletions=[item for item in reversed(found[node.key].deletions) if item.position in page],
         keeps=[keep for keep in keeps[node.key] if keep.position in page],
         has_more=has_more,
     )
@@ -368,6 +376,7 @@ async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node])
                 former_names=_list_former_names(node, names[node.key]),
                 entries=list(entries[node.key].values()),
                 found=list(reversed(found[node.key].changes)),
+                found_deletions=list(reversed(found[node.key].deletions)),
                 keeps=keeps[node.key],
                 has_more=False,
             )
@@ -401,7 +410,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
     entries = await _load_entries(ledger, node, _list_state_positions(state), state.reverse_writes)
-    found = (await read_found_values(ledger, node.binding_id, [node.key], at))[node.key].current
+    found = state.found
 
     fields = []
     for name in sorted({*state.writes, *state.in_doubt, *inherited, *found, *owned.owners, *_list_shared_lists(owned)}):
@@ -413,8 +422,6 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
             on_branch = {"owner": owner, "in_doubt": doubts, "found": found.get(name, inherited[name].found)}
             fields.append(inherited[name].model_copy(update=on_branch))
             continue
-        # An unconfirmed create has no node id, so a later run seems to have found its values.
-        is_create_in_doubt = any(entry.action == "create" for entry in doubts)
         fields.append(
             FieldBlame(
                 field=name,
@@ -423,7 +430,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 owner=owner,
                 last_change=entries[last.order] if last else None,
                 in_doubt=doubts,
-                found=None if is_create_in_doubt else found.get(name),
+                found=found.get(name),
                 former_name=last.field if last and last.field != name else None,
                 is_removed=field_names.is_removed(node.kind, name),
             )
@@ -438,6 +445,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         claimed_by=owned.claimants,
         enriched_by=_list_enriching_sources(owned),
         deletion=entries.get(state.deletion.order) if state.deletion else None,
+        found_deletion=state.found_deletion,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
     return await _add_kept_edits(ledger, blame, at)

@@ -20,7 +20,7 @@ from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
 from ledger.audit.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
-from ledger.audit.found_values import FoundValue
+from ledger.audit.found_values import FoundDeletion, FoundValue
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, KeptEdit, TimelineItem, ValueChange
 from ledger.audit.keeps import KeepDecision, KeptObject
 from ledger.audit.lookup import AmbiguousNameError
@@ -447,7 +447,10 @@ def _print_history(item: History, *, verbose: bool) -> None:
         print_line(f"Former name: {name}", "dim")
     shown = _print_attempts([item], HISTORY_COLUMNS, verbose=verbose)
     effective = [entry for entry in item.entries if entry.outcome in ("applied", "unknown")]
-    if not item.entries and not item.keeps:
+    found_deletion = next((found for found in item.found_deletions if not found.has_returned), None)
+    if found_deletion:
+        _print_found_deletion(found_deletion, with_event=verbose)
+    elif not item.entries and not item.keeps:
         print_line("None of the selected runs needed to write this object.")
     elif effective and effective[0].action == "delete":
         _print_deletion(effective[0], with_event=verbose)
@@ -505,6 +508,9 @@ def _get_order(entry: TimelineItem) -> Order:
 def _describe_attempt(entry: TimelineItem, node: Node) -> dict[str, Any]:
     if isinstance(entry, KeepDecision):
         return _describe_keep(entry) | {"component": node.name}
+    if isinstance(entry, FoundDeletion):
+        changes = "the object was deleted, and has returned since" if entry.has_returned else "the object was deleted"
+        return _describe_finding_run(entry) | {"outcome": _FOUND, "component": node.name, "changes": changes}
     if isinstance(entry, FoundValue):
         changes = f"{entry.field}: {format_value(entry.value)}"
         return _describe_finding_run(entry) | {"outcome": _FOUND, "component": node.name, "changes": changes}
@@ -526,7 +532,9 @@ def _print_blame(item: Blame) -> None:
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
         print_line(f"Inherited from the default branch: {', '.join(inherited)}")
-    if item.deletion:
+    if item.found_deletion:
+        _print_found_deletion(item.found_deletion)
+    elif item.deletion:
         _print_deletion(item.deletion)
     elif delete := item.recorded_delete:
         print_line(
@@ -582,7 +590,7 @@ def _print_fields(fields: Sequence[FieldBlame]) -> None:
 def _describe_origin(entry: TimelineItem | None) -> str:
     if entry is None:
         return "No confirmed write"
-    if isinstance(entry, FoundValue):
+    if isinstance(entry, FoundValue | FoundDeletion):
         return f"{format_time(entry.recorded_at)}, found by a sync of {entry.source}, author unknown"
     if isinstance(entry, KeepDecision):
         return f"{format_time(entry.decision.at)}, kept by {entry.decision.principal}: {entry.decision.reason}"
@@ -637,6 +645,15 @@ def _print_deletion(delete: HistoryEntry, *, with_event: bool = True) -> None:
         print_line(f"The cause {statement}")
 
 
+def _print_found_deletion(found: FoundDeletion, *, with_event: bool = True) -> None:
+    event = f" (event {found.position:,})" if with_event else ""
+    print_line(
+        f"This object was deleted in Infrahub, as run {found.run_id} of source {found.source} found"
+        f" at {format_time(found.recorded_at)}{event}.",
+        "red",
+    )
+
+
 def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: ("approved", entry.approval) for entry in entries if entry.approval}
     acceptances = {entry.run_id: ("confirmed", entry.release) for entry in entries if entry.release}
@@ -687,7 +704,7 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     }
 
 
-def _describe_finding_run(found: FoundValue) -> dict[str, Any]:
+def _describe_finding_run(found: FoundValue | FoundDeletion) -> dict[str, Any]:
     return {
         "position": found.position,
         "recorded_at": format_time(found.recorded_at),

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.bounds import parse_bound, resolve_period, resolve_upper_bound
+from ledger.audit.bounds import parse_bound, resolve_period, resolve_point
 from ledger.audit.state import list_state_changes, list_states
 from ledger.core.errors import UsageError
 from ledger.database.log import BindingRow
@@ -90,13 +90,13 @@ async def test_diff_works_in_both_directions(ledger: Ledger, row: BindingRow) ->
 async def test_bounds_resolve_positions_and_timestamps(ledger: Ledger, row: BindingRow) -> None:
     events = [event async for event in ledger.events.iter_all(row.id)]
     for event in (events[0], events[7], events[-1]):
-        assert await resolve_upper_bound(ledger, row, event.recorded_at) == event.position
+        assert await resolve_point(ledger, row, event.recorded_at) == event.position
         assert await resolve_period(ledger, row, event.recorded_at, None) == [(event.position, row.head_position)]
         just_before = event.recorded_at - timedelta(microseconds=1)
-        assert await resolve_upper_bound(ledger, row, just_before) == event.position - 1
-    assert await resolve_upper_bound(ledger, row, datetime(1999, 1, 1, tzinfo=UTC)) == 0
-    assert await resolve_upper_bound(ledger, row, 10**9) == row.head_position
-    assert await resolve_upper_bound(ledger, row, None) == row.head_position
+        assert await resolve_point(ledger, row, just_before) == event.position - 1
+    assert await resolve_point(ledger, row, datetime(1999, 1, 1, tzinfo=UTC)) == 0
+    assert await resolve_point(ledger, row, 10**9) == row.head_position
+    assert await resolve_point(ledger, row, None) == row.head_position
     assert await resolve_period(ledger, row, datetime.min.replace(tzinfo=UTC), 7) == [(1, 7)]
     assert await resolve_period(ledger, row, 5, None) == [(5, row.head_position)]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit.bounds import resolve_period, resolve_upper_bound
+from ledger.audit.bounds import resolve_period, resolve_point
 from ledger.audit.changes import ChangeFilter, list_changes
 from ledger.audit.export import export_binding, open_export
 from ledger.audit.verify import verify_binding
@@ -118,14 +118,14 @@ async def test_random_clocks_give_exact_periods_and_refuse_only_ambiguous_points
 
     for _ in range(25):
         start, end = sorted(chance.choice(times) + chance.choice([-1, 0, 1]) * timedelta.resolution for _ in range(2))
-        selected = []
+        selected: list[int] = []
         for part in await resolve_period(ledger, row, start, end):
             selected += range(part.first, part.last + 1)
         assert selected == [event.position for event in events if start <= event.recorded_at <= end]
 
         earlier = [event.position for event in events if event.recorded_at <= end]
         if earlier == list(range(1, len(earlier) + 1)):
-            assert await resolve_upper_bound(ledger, row, end) == len(earlier)
+            assert await resolve_point(ledger, row, end) == len(earlier)
         else:
             with pytest.raises(UsageError, match="ambiguous"):
-                await resolve_upper_bound(ledger, row, end)
+                await resolve_point(ledger, row, end)

@@ -14,6 +14,7 @@ from enum import Enum
 from typing import Any, NamedTuple
 
 from ledger.audit.found_values import FoundHistory
+from ledger.audit.history import Blame
 from ledger.lifecycle.run import Run
 from ledger.plan.records import list_references
 from ledger.plan.split import find_reachable
@@ -451,6 +452,7 @@ class Checks:
     def check_replay(self, states: Mapping[str, Mapping[str, Any]], nodes: Nodes) -> None:
         """Compare the records of ``replay --state``, by node id, with Infrahub."""
         check = "the replayed state equals Infrahub"
+        states = {node_id: state for node_id, state in states.items() if not state["found_deletion"]}
         for node_id in sorted(states.keys() - nodes.keys()):
             self.fail(check, f"only the ledger has {states[node_id]['identity']}")
         for node_id, node in nodes.items():
@@ -466,6 +468,13 @@ class Checks:
                 else:
                     replayed = f"{state['fields'].get(name)!r} with the peers {state['peer_ids'].get(name)}"
                     self.fail(check, f"{name} is replayed as {replayed}", node.row_id)
+
+    def check_blame(self, blame: Blame, state: Mapping[str, Any] | None) -> None:
+        """Check that an object's record in ``replay --state`` has exactly the found values of its blame."""
+        blamed = {item.field: item.found.value for item in blame.fields if item.found}
+        replayed = {name: state["fields"][name] for name in state["found"]} if state else {}
+        if replayed != blamed:
+            self.fail("the replayed state agrees with blame", f"{blame.node.name} has {replayed}, not {blamed}")
 
     def check_found_links(self, histories: Mapping[str, FoundHistory], nodes: Nodes) -> None:
         """Check that a mapped link is "found in Infrahub" only if a person has changed it there."""

@@ -13,6 +13,7 @@ from ledger.app.reports import history
 from ledger.app.sync.status import get_sync
 from ledger.app.worker.scheduler import run_pass
 from ledger.audit.found_values import read_found_values
+from ledger.audit.history import get_blame
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
@@ -304,7 +305,11 @@ class Trial:
         self._checks.check_replay(states, nodes)
         ledger = await self._context.get_ledger()
         [binding] = [row for row in await ledger.bindings.list_all() if row.branch == "main"]
-        self._checks.check_found_links(await read_found_values(ledger, binding.id, nodes.keys()), nodes)
+        found = await read_found_values(ledger, binding.id, nodes.keys())
+        self._checks.check_found_links(found, nodes)
+        with_found_values = [node_id for node_id in found if found[node_id].current]
+        for node in await ledger.history.list_nodes([binding.id], with_found_values):
+            self._checks.check_blame(await get_blame(ledger, node), states.get(node.key))
         for report in (await self._app.verify()).reports:
             if not report.is_intact:
                 self._checks.fail("the ledger verifies", report.problems)

@@ -100,3 +100,27 @@ async def test_page_names_the_resumer_above_the_later_writes(site: Served) -> No
     later, earlier = page.split('<tr class="group">')[1:]
     assert "looked, it is safe" in later
     assert "resumed" not in earlier
+
+
+async def test_api_forgives_pasted_filters(site: Served) -> None:
+    pasted = "source=library+&kind=+BuiltinTag&object=red+&actor=bob+(token)"
+    async with site.client(Role.AUDITOR) as client:
+        found = await client.get(f"{BASE}/bindings/1/history?{pasted}")
+        expected = await client.get(f"{BASE}/bindings/1/history?{FILTERS}")
+    assert found.json() == expected.json()
+
+
+async def test_search_finds_a_run_by_its_resumer_and_their_reason(site: Served) -> None:
+    async with visitor(site, Role.READER) as user:
+        for text in ("eve", "looked, it is"):
+            page = (await user.get(f"/search?q={text}")).text
+            assert "/runs/run-update" in page
+            assert "looked, it is safe" in page
+
+
+async def test_fields_of_an_object_name_the_resumer(site: Served) -> None:
+    async with site.client(Role.AUDITOR) as client, visitor(site, Role.AUDITOR) as user:
+        changes = (await client.get(f"{BASE}/bindings/1/history?actor=eve")).json()["items"]
+        page = (await user.get(f"/bindings/1/objects/node-red?at={changes[0]['position']}")).text
+    fields, _, _ = page.partition('id="timeline"')
+    assert "looked, it is safe" in fields

@@ -10,12 +10,14 @@ from starlette.responses import Response
 
 from ledger.app.lookup import select_bindings_in_use
 from ledger.app.reports.headlines import describe_runs
-from ledger.audit.bounds import parse_bound, resolve_upper_bound
+from ledger.audit.bounds import parse_bound, resolve_point
 from ledger.audit.changes import find_runs_by_reason
 from ledger.audit.components import find_components
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.lookup import get_node, search_nodes, search_values
+from ledger.audit.resumptions import list_resumptions, read_starts
 from ledger.lifecycle.run import Run
+from ledger.store.changes import LoggedRun
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 from ledger.web.auth import CAN_AUDIT, CAN_READ, CurrentCaller
@@ -53,6 +55,8 @@ async def search(
     values = await search_values(service.ledger, text, limit=MAX_RESULTS + len(named))
     # No index has the sources' messages, so a search for a name is spared a read of the whole history.
     runs = await _search_runs(service.ledger, text, in_history=caller.can_read_events and not matches)
+    logged_runs = [LoggedRun(run.outcome_binding_id, run.run_id) for run in runs]
+    starts = await read_starts(service.ledger, set(logged_runs))
     return render(
         request,
         "search.html",
@@ -61,6 +65,7 @@ async def search(
         matches=matches,
         value_matches=[match for match in values if match.node not in named][:MAX_RESULTS],
         runs=await describe_runs(service.ledger, runs),
+        resumptions={run: list_resumptions(starts[run]) for run in logged_runs},
         limit=MAX_RESULTS,
     )
 
@@ -100,7 +105,7 @@ async def show_object(
     position, shown_at = None, None
     if query.at is not None:
         bound = parse_bound(query.at, option="'at'", upper=True)
-        position = await resolve_upper_bound(ledger, await service.get_binding_row(binding_id), bound)
+        position = await resolve_point(ledger, await service.get_binding_row(binding_id), bound)
         shown_at = await ledger.events.get_recorded_at(binding_id, position) if isinstance(bound, int) else bound
     return render(
         request,
