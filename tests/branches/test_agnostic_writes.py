@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -12,9 +13,14 @@ import pytest
 from consumers.writer.freezes import check_default_branch
 from ledger.app.worker.scheduler import PassEnd, run_pass
 from ledger.core.binding import DestinationBinding
+from ledger.core.principal import Principal
+from ledger.database.embedded import EmbeddedPostgres
+from ledger.store.ledger import Ledger
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.branching import BranchTeam
 from tests.support.harness.cli import SCHEMA, TOKEN
 from tests.support.harness.installation import Installation
+from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox
 
 HEADING = "Writes that reach every branch (1)"
@@ -86,6 +92,31 @@ def test_freeze_of_the_default_branch_stops_only_agnostic_writes(
     team.program.run("unfreeze", *decision)
     team.program.run("resume", run["run_id"])
     assert team.read_tags("work") == {"aspen": "new", "birch": "old"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sandbox", ["description"], indirect=True)
+@pytest.mark.parametrize(
+    ("row", "code", "tags"),
+    [(("ash", "new"), 8, {"ash": "old"}), (("aspen", "old"), 0, {"aspen": "old"})],
+    ids=["agnostic", "stays on the branch"],
+)
+def test_freeze_of_the_default_branch_during_a_wait_stops_only_an_agnostic_write(
+    team: BranchTeam, sandbox: RunningSandbox, cli_database: Path, row: Any, code: int, tags: dict[str, str]
+) -> None:
+    async def freeze_default_branch() -> None:
+        dsns = await EmbeddedPostgres(cli_database).ensure_running()
+        async with await Ledger.open(dsns.writer, allow_unsafe_fsync=True) as ledger:
+            binding_id = await ledger.bindings.register(DestinationBinding(url=team.server.url, branch="main"))
+            await ledger.freezes.freeze(binding_id, Principal(name="grace"), "INC-1")
+
+    team.sync("main", {1: ("ash", "old")})
+    team.change_branch("Create", "work")
+    sandbox.faults.add(FaultRule(answer=FaultAnswer.SHED_429), before=lambda: run_in_thread(freeze_default_branch()))
+
+    team.sync("work", {1: row}, code=code)
+
+    assert team.read_tags("work") == tags
 
 
 @pytest.mark.slow
