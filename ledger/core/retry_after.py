@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
+from datetime import UTC
+from email.utils import parsedate_to_datetime
 
 
 def parse_retry_after(headers: Mapping[str, str], *, limit: float) -> float | None:
-    """Return the advised seconds, up to ``limit``. Return None unless the header is a whole number of seconds."""
-    seconds = headers.get("retry-after", "").strip()
-    if not seconds.isdecimal():
+    """Return the advised seconds, up to ``limit``, or None without advice. The header holds seconds or a date."""
+    text = headers.get("retry-after", "").strip()
+    if text.isdecimal():
+        return min(float(text), limit)
+    try:
+        date = parsedate_to_datetime(text)
+    except (ValueError, OverflowError):
         return None
-    return min(float(seconds), limit)
+    # An HTTP date is in UTC, even in the format that names no time zone.
+    seconds = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - time.time()
+    if seconds <= 0:  # The clocks may disagree, so the caller should back off instead of retrying at once.
+        return None
+    return min(seconds, limit)
