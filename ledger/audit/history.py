@@ -27,11 +27,13 @@ from ledger.audit.claims import (
     read_claimed_nodes,
 )
 from ledger.audit.field_names import read_field_names
-from ledger.audit.found_values import FoundValue, read_found_values
+from ledger.audit.found_values import FoundDeletion, FoundValue, read_found_values
 from ledger.audit.keeps import KeepDecision, read_keeps
 from ledger.audit.links import ReverseWrite, list_link_changes
+from ledger.audit.resumptions import find_resumption, read_starts
 from ledger.audit.signoff import Signoff
-from ledger.audit.state import ObjectState, find_outcomes_by_name, get_state, read_node_names
+from ledger.audit.state import ObjectState, get_state
+from ledger.audit.written_state import find_outcomes_by_name, read_node_names
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.catalog import Effect
@@ -147,7 +149,8 @@ class HistoryEntry(Maskable):
         description="The decision to accept a plan that was held only by a guard (a built-in safety check)."
     )
     resumption: Signoff | None = Field(
-        description="The most recent command to resume the run before this write was attempted, if any."
+        description="Who last resumed the run before this write was attempted, and why. An approval does not count, "
+        "and neither does the writer's own continuation after a crash or an outage."
     )
     cause: Cause | None = Field(
         description="The object whose write or deletion caused this change as a side effect, if any."
@@ -178,7 +181,7 @@ class HistoryEntry(Maskable):
         return self.model_copy(update={"changes": changes, "cause": cause})
 
 
-TimelineItem = HistoryEntry | FoundValue | KeepDecision
+TimelineItem = HistoryEntry | FoundValue | FoundDeletion | KeepDecision
 
 
 class History(View):
@@ -191,6 +194,9 @@ class History(View):
         default_factory=list,
         description="The values that changed in a source but needed no write, because Infrahub already had them. "
         "The newest value is first.",
+    )
+    found_deletions: list[FoundDeletion] = Field(
+        default_factory=list, description="Each time that a run found the object deleted in Infrahub, newest first."
     )
     keeps: list[KeepDecision] = Field(
         default_factory=list,
@@ -206,8 +212,8 @@ class History(View):
     )
 
     def list_timeline(self) -> list[TimelineItem]:
-        """Return the attempts, the found values and the decisions to keep the object together, newest first."""
-        items: list[TimelineItem] = [*self.keeps, *self.found, *self.entries]
+        """Return the attempts, what runs have found and the decisions to keep the object together, newest first."""
+        items: list[TimelineItem] = [*self.keeps, *self.found_deletions, *self.found, *self.entries]
         return sorted(items, key=lambda item: item.position, reverse=True)
 
 
@@ -298,6 +304,9 @@ class Blame(View):
         description="The latest planned deletion of the object that was only recorded in the ledger, and not "
         "executed in Infrahub."
     )
+    found_deletion: FoundDeletion | None = Field(
+        default=None, description="Set if a run has found the object deleted in Infrahub, and it has not returned."
+    )
     kept_deletion: KeptEdit | None = Field(
         default=None,
         description="Set if the object was deleted manually in Infrahub, and a person chose not to recreate it.",
@@ -333,6 +342,7 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
         former_names=_list_former_names(node, names),
         entries=list(entries.values()),
         found=[item for item in reversed(found[node.key].changes) if item.position in page],
+        found_deletions=[item for item in reversed(found[node.key].deletions) if item.position in page],
         keeps=[keep for keep in keeps[node.key] if keep.position in page],
         has_more=has_more,
     )
@@ -366,6 +376,7 @@ async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node])
                 former_names=_list_former_names(node, names[node.key]),
                 entries=list(entries[node.key].values()),
                 found=list(reversed(found[node.key].changes)),
+                found_deletions=list(reversed(found[node.key].deletions)),
                 keeps=keeps[node.key],
                 has_more=False,
             )
@@ -399,7 +410,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     field_names = await read_field_names(ledger, node.binding_id, at)
     inherited = await _find_inherited_fields(ledger, node, at)
     entries = await _load_entries(ledger, node, _list_state_positions(state), state.reverse_writes)
-    found = (await read_found_values(ledger, node.binding_id, [node.key], at))[node.key].current
+    found = state.found
 
     fields = []
     for name in sorted({*state.writes, *state.in_doubt, *inherited, *found, *owned.owners, *_list_shared_lists(owned)}):
@@ -411,8 +422,6 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
             on_branch = {"owner": owner, "in_doubt": doubts, "found": found.get(name, inherited[name].found)}
             fields.append(inherited[name].model_copy(update=on_branch))
             continue
-        # An unconfirmed create has no node id, so a later run seems to have found its values.
-        is_create_in_doubt = any(entry.action == "create" for entry in doubts)
         fields.append(
             FieldBlame(
                 field=name,
@@ -421,7 +430,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
                 owner=owner,
                 last_change=entries[last.order] if last else None,
                 in_doubt=doubts,
-                found=None if is_create_in_doubt else found.get(name),
+                found=found.get(name),
                 former_name=last.field if last and last.field != name else None,
                 is_removed=field_names.is_removed(node.kind, name),
             )
@@ -436,6 +445,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         claimed_by=owned.claimants,
         enriched_by=_list_enriching_sources(owned),
         deletion=entries.get(state.deletion.order) if state.deletion else None,
+        found_deletion=state.found_deletion,
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
     return await _add_kept_edits(ledger, blame, at)
@@ -592,6 +602,7 @@ async def _load_entries_by_node(
             rows[Order(position, row.position)] = row
 
     remapped = await ledger.changes.find_plans_with_changed_mapping({row.plan_checksum for row in rows.values()})
+    resumptions = await _find_resumptions(ledger, binding_id, rows, merges)
     entries: dict[str, dict[Order, HistoryEntry]] = {}
     for node in nodes:
         own_writes = writes[node.key]
@@ -600,9 +611,23 @@ async def _load_entries_by_node(
         for order in sorted(orders, reverse=True):
             if order in rows:
                 its_merge = merges.get(order.position)
-                entries[node.key][order] = _build_entry(node, rows[order], own_writes[order], its_merge, remapped)
+                entries[node.key][order] = _build_entry(
+                    node, rows[order], own_writes[order], its_merge, remapped, resumptions[order]
+                )
     await _add_choices(ledger, binding_id, entries)
     return entries
+
+
+async def _find_resumptions(
+    ledger: Ledger, binding_id: int, rows: Mapping[Order, OutcomeRow], merges: Mapping[int, RecordedMerge]
+) -> dict[Order, Signoff | None]:
+    """Return the resumption behind each outcome. ``merges`` are by their position."""
+    runs = {}
+    for order, row in rows.items():
+        merge = merges.get(order.position)
+        runs[order] = LoggedRun(merge.branch_binding_id if merge else binding_id, row.run_id)
+    starts = await read_starts(ledger, set(runs.values()))
+    return {order: find_resumption(starts[runs[order]], row.position) for order, row in rows.items()}
 
 
 async def _add_choices(ledger: Ledger, binding_id: int, entries: Mapping[str, Mapping[Order, HistoryEntry]]) -> None:
@@ -627,13 +652,10 @@ def _build_entry(
     writes: Sequence[FieldWrite],
     merge: RecordedMerge | None,
     remapped_plans: Collection[str],
+    resumption: Signoff | None,
 ) -> HistoryEntry:
     is_approved = bool(row.approval and row.approval["needs_approver"])
     grant = _parse_signoff(row.approval) if row.approval else None
-    resumption = _parse_signoff(row.resumption) if row.resumption else None
-    if grant and resumption and (grant.actor, grant.reason) == (resumption.actor, resumption.reason):
-        resumption = None  # An approval queues its run with a resume command of its own.
-
     planned_edits = (row.coverage or {}).get("source_edits", [])
     is_about_other = row.node_id not in (None, node.node_id)
     return HistoryEntry(

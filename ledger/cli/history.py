@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from enum import StrEnum
 from itertools import groupby
+from operator import attrgetter
 from typing import Annotated, Any, TypeVar
 
 import typer
@@ -19,7 +20,7 @@ from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
 from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
 from ledger.audit.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
-from ledger.audit.found_values import FoundValue
+from ledger.audit.found_values import FoundDeletion, FoundValue
 from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, KeptEdit, TimelineItem, ValueChange
 from ledger.audit.keeps import KeepDecision, KeptObject
 from ledger.audit.lookup import AmbiguousNameError
@@ -55,7 +56,6 @@ from ledger.events.catalog import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_object, format_pair, format_value, quote_object
-from ledger.store.changes import LoggedRun
 from ledger.store.history import END_OF_LOG, Node, Order
 
 Result = TypeVar("Result", History, Blame)
@@ -84,7 +84,7 @@ CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
 KEPT_COLUMNS = ("time", "action", "kind", "name")
 BLAME_COLUMNS = ("field", "value", "owner", "position", "recorded_at", "source", "actor", "run_id", "reason")
 CLAIM_COLUMNS = ("field", "source", "says", "result")
-OPTIONAL_COLUMNS = ("in_doubt", "approver", "merged_at")
+OPTIONAL_COLUMNS = ("in_doubt", "approver", "resumer", "merged_at")
 """Columns that are shown only if a row has a value."""
 SPARE_COLUMNS = ("merged_at", "position", "source", "run_id")
 """Columns that ``blame`` drops on a narrow terminal. Actor, time and reason are always shown."""
@@ -124,7 +124,8 @@ def _build_filter(
             "--actor",
             metavar="NAME",
             help="Show only changes that involve this person. A person is involved if they submitted, approved or "
-            "confirmed the plan, kept the object, resolved a conflict, or made the edit in the source.",
+            "confirmed the plan, resumed the run before the change, kept the object, resolved a conflict, or made the "
+            "edit in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -133,7 +134,8 @@ def _build_filter(
             "--reason",
             metavar="TEXT",
             help="Show only changes whose reason contains these whole words, such as a ticket number. The search "
-            "covers runs, approvals, kept objects, resolved conflicts and the source's change log messages.",
+            "covers runs, approvals, resumptions, kept objects, resolved conflicts and the source's change log "
+            "messages.",
         ),
     ] = None,
 ) -> ChangeFilter:
@@ -225,7 +227,8 @@ async def _write_history(selected: HistoryReader, where: ChangeFilter, output: H
     if output is HistoryFormat.HTML:
         await _write_file(selected.stream_report())
     elif output is HistoryFormat.CSV:
-        await _write_file(stream_csv(await _open_pages(selected)))
+        kept = await selected.list_kept_objects() if where.is_search else []
+        await _write_file(stream_csv(await _open_pages(selected), kept))
     elif where.selector is not None:
         _write_attempts(await selected.list_attempts(where.selector), OutputFormat(output), verbose=verbose)
     elif output is HistoryFormat.TABLE:
@@ -274,8 +277,7 @@ async def _print_period(selected: HistoryReader, where: ChangeFilter, *, verbose
         has_changes = await _print_latest_changes(selected, verbose=verbose)
     else:
         has_changes = await _print_all_changes(selected.iter_pages(), verbose=verbose)
-    is_search = where.actor is not None or where.reason is not None
-    kept = await selected.list_kept_objects() if is_search else []
+    kept = await selected.list_kept_objects() if where.is_search else []
     _print_kept_objects(kept)
     if not has_changes and not kept:
         print_line(_NO_CHANGES)
@@ -330,21 +332,22 @@ async def _print_all_changes(pages: AsyncIterator[list[FieldChange]], *, verbose
     previous = None
     async for page in pages:
         changes = page if verbose else _collapse_deletes(page, previous)
-        _print_changes(changes, previous.logged_run if previous else None, verbose=verbose)
+        _print_changes(changes, previous, verbose=verbose)
         previous = page[-1]
     return previous is not None
 
 
-def _print_changes(changes: Sequence[FieldChange], previous: LoggedRun | None, *, verbose: bool) -> None:
-    """Print a table under each run, because its people and its reason would not fit into every row.
+def _print_changes(changes: Sequence[FieldChange], previous: FieldChange | None, *, verbose: bool) -> None:
+    """Print a table under each run or resumption, because its people and its reasons would not fit into every row.
 
-    ``previous`` is the run of the page before, which may continue.
+    ``previous`` is the last change of the page before, whose table may continue.
     """
-    for run, group in groupby(changes, lambda change: change.logged_run):
+    get_origin = attrgetter("logged_run", "resumption")
+    for origin, group in groupby(changes, get_origin):
         own = list(group)
-        if run != previous:
+        if previous is None or origin != get_origin(previous):
             _print_origin(own[0], verbose=verbose)
-        previous = run
+        previous = own[-1]
         rows = [_describe_change(change, verbose=verbose) for change in own]
         print_long_table(rows, CHANGE_COLUMNS, folded=("name", "changes"))
         print_line("")
@@ -358,6 +361,8 @@ def _print_origin(change: FieldChange, *, verbose: bool) -> None:
         print_line(f"Approved by {change.approver}{approval_reason}")
     if change.releaser:
         print_line(f"Confirmed by {change.releaser}{approval_reason}")
+    if resumption := change.resumption:
+        print_line(f"Resumed by {resumption.principal}{_format_reason(resumption.reason)}")
     _print_changed_mappings([change])
     _print_merges([change], with_event=verbose)
 
@@ -442,7 +447,10 @@ def _print_history(item: History, *, verbose: bool) -> None:
         print_line(f"Former name: {name}", "dim")
     shown = _print_attempts([item], HISTORY_COLUMNS, verbose=verbose)
     effective = [entry for entry in item.entries if entry.outcome in ("applied", "unknown")]
-    if not item.entries and not item.keeps:
+    found_deletion = next((found for found in item.found_deletions if not found.has_returned), None)
+    if found_deletion:
+        _print_found_deletion(found_deletion, with_event=verbose)
+    elif not item.entries and not item.keeps:
         print_line("None of the selected runs needed to write this object.")
     elif effective and effective[0].action == "delete":
         _print_deletion(effective[0], with_event=verbose)
@@ -452,6 +460,7 @@ def _print_history(item: History, *, verbose: bool) -> None:
         shown += _print_attempts(item.components, COMPONENT_COLUMNS, verbose=verbose)
     _print_changed_mappings(shown)
     _print_approvals(shown)
+    _print_resumptions(shown)
     _print_merges(shown, with_event=verbose)
 
 
@@ -474,8 +483,7 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str], *, ver
 
     latest = attempts[::-1][:TERMINAL_ROWS]
     table_columns = [column for column in columns if column in ATTEMPT_COLUMNS]
-    # Found values get their own heading, because the heading of a write names its committer.
-    for (run_id, _), group in groupby(latest, lambda attempt: (attempt[0].run_id, type(attempt[0]))):
+    for (run_id, *_), group in groupby(latest, lambda attempt: _get_heading_key(attempt[0])):
         own = list(group)
         print_line("")
         print_line(f"Run {run_id}", "bold")
@@ -487,6 +495,11 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str], *, ver
     return [entry for entry, _ in latest if isinstance(entry, HistoryEntry)]
 
 
+def _get_heading_key(entry: TimelineItem) -> tuple[str, type, Signoff | None]:
+    """Return what the entries under one heading share. Only the heading of a write names its committer and resumer."""
+    return entry.run_id, type(entry), entry.resumption if isinstance(entry, HistoryEntry) else None
+
+
 def _get_order(entry: TimelineItem) -> Order:
     """Return the place of an entry. The values that a merge has found follow its writes."""
     return Order(entry.position, entry.branch_position if isinstance(entry, HistoryEntry) else END_OF_LOG)
@@ -495,6 +508,9 @@ def _get_order(entry: TimelineItem) -> Order:
 def _describe_attempt(entry: TimelineItem, node: Node) -> dict[str, Any]:
     if isinstance(entry, KeepDecision):
         return _describe_keep(entry) | {"component": node.name}
+    if isinstance(entry, FoundDeletion):
+        changes = "the object was deleted, and has returned since" if entry.has_returned else "the object was deleted"
+        return _describe_finding_run(entry) | {"outcome": _FOUND, "component": node.name, "changes": changes}
     if isinstance(entry, FoundValue):
         changes = f"{entry.field}: {format_value(entry.value)}"
         return _describe_finding_run(entry) | {"outcome": _FOUND, "component": node.name, "changes": changes}
@@ -516,7 +532,9 @@ def _print_blame(item: Blame) -> None:
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
         print_line(f"Inherited from the default branch: {', '.join(inherited)}")
-    if item.deletion:
+    if item.found_deletion:
+        _print_found_deletion(item.found_deletion)
+    elif item.deletion:
         _print_deletion(item.deletion)
     elif delete := item.recorded_delete:
         print_line(
@@ -528,6 +546,7 @@ def _print_blame(item: Blame) -> None:
     entries = [entry for entry in last_changes if entry]
     _print_changed_mappings(entries)
     _print_approvals(entries)
+    _print_resumptions(entries)
     _print_merges(entries)
     _print_claims([field for field in item.fields if len(field.claims) > 1])
     _print_unconfirmed(item.unconfirmed)
@@ -571,12 +590,16 @@ def _print_fields(fields: Sequence[FieldBlame]) -> None:
 def _describe_origin(entry: TimelineItem | None) -> str:
     if entry is None:
         return "No confirmed write"
-    if isinstance(entry, FoundValue):
+    if isinstance(entry, FoundValue | FoundDeletion):
         return f"{format_time(entry.recorded_at)}, found by a sync of {entry.source}, author unknown"
     if isinstance(entry, KeepDecision):
         return f"{format_time(entry.decision.at)}, kept by {entry.decision.principal}: {entry.decision.reason}"
     origin = f"{format_time(entry.recorded_at)}, by {entry.committer} for {entry.source}"
-    return f"{origin}: {entry.reason}" if entry.reason else origin
+    if entry.reason:
+        origin += f": {entry.reason}"
+    if entry.resumption:
+        origin += f" (resumed by {entry.resumption.principal})"
+    return origin
 
 
 def _print_claims(fields: Sequence[FieldBlame]) -> None:
@@ -622,12 +645,28 @@ def _print_deletion(delete: HistoryEntry, *, with_event: bool = True) -> None:
         print_line(f"The cause {statement}")
 
 
+def _print_found_deletion(found: FoundDeletion, *, with_event: bool = True) -> None:
+    event = f" (event {found.position:,})" if with_event else ""
+    print_line(
+        f"This object was deleted in Infrahub, as run {found.run_id} of source {found.source} found"
+        f" at {format_time(found.recorded_at)}{event}.",
+        "red",
+    )
+
+
 def _print_approvals(entries: Sequence[HistoryEntry]) -> None:
     approvals = {entry.run_id: ("approved", entry.approval) for entry in entries if entry.approval}
     acceptances = {entry.run_id: ("confirmed", entry.release) for entry in entries if entry.release}
     for run_id, (verb, signoff) in (acceptances | approvals).items():
         time, reason = format_time(signoff.at), _format_reason(signoff.reason)
         print_line(f"Run {run_id} was {verb} by {signoff.principal} at {time}{reason}")
+
+
+def _print_resumptions(entries: Sequence[HistoryEntry]) -> None:
+    resumptions = {(entry.run_id, entry.resumption.at): entry.resumption for entry in entries if entry.resumption}
+    for (run_id, time), resumption in resumptions.items():
+        reason = _format_reason(resumption.reason)
+        print_line(f"Run {run_id} was resumed by {resumption.principal} at {format_time(time)}{reason}")
 
 
 def _format_reason(reason: str | None) -> str:
@@ -660,11 +699,12 @@ def _describe_entry(entry: HistoryEntry) -> dict[str, Any]:
         "outcome": _describe_outcome(entry),
         "actor": str(entry.committer),
         "approver": str(entry.approval.principal) if entry.approval else None,
+        "resumer": str(entry.resumption.principal) if entry.resumption else None,
         "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,
     }
 
 
-def _describe_finding_run(found: FoundValue) -> dict[str, Any]:
+def _describe_finding_run(found: FoundValue | FoundDeletion) -> dict[str, Any]:
     return {
         "position": found.position,
         "recorded_at": format_time(found.recorded_at),

@@ -73,3 +73,54 @@ async def test_page_keeps_a_mistyped_filter_for_correction(site: Served) -> None
     async with visitor(site, Role.AUDITOR) as user:
         page = (await user.get("/history?from=&source=netbx")).text
     assert ("did you mean netbox?" in page, 'value="netbx"' in page) == (True, True)
+
+
+async def test_page_keeps_the_form_for_any_wrong_filter(site: Served) -> None:
+    async with visitor(site, Role.AUDITOR) as user:
+        for name in ("source", "kind", "object", "actor", "reason"):
+            for value in ("no%00such<name>", "x" * 3000):
+                response = await user.get(f"/history?{name}={value}")
+                assert response.status_code == 422, name
+                assert f'<input name="{name}" value="{value[:2]}' in response.text
+
+
+async def test_page_and_download_forgive_pasted_filters(site: Served) -> None:
+    pasted = "source=library+&kind=+BuiltinTag&object=red+&actor=bob+(unverified+user)&reason=+"
+    async with visitor(site, Role.AUDITOR) as user:
+        page = await user.get(f"/history?{pasted}")
+        download = await user.get(f"/bindings/1/history/download?{pasted}")
+        expected = await user.get(f"/bindings/1/history/download?{FILTERS}")
+    assert "colours of the year" in page.text
+    assert download.text == expected.text
+
+
+async def test_page_names_the_resumer_above_the_later_writes(site: Served) -> None:
+    async with visitor(site, Role.AUDITOR) as user:
+        page = (await user.get(f"/history?{FILTERS}")).text
+    later, earlier = page.split('<tr class="group">')[1:]
+    assert "looked, it is safe" in later
+    assert "resumed" not in earlier
+
+
+async def test_api_forgives_pasted_filters(site: Served) -> None:
+    pasted = "source=library+&kind=+BuiltinTag&object=red+&actor=bob+(token)"
+    async with site.client(Role.AUDITOR) as client:
+        found = await client.get(f"{BASE}/bindings/1/history?{pasted}")
+        expected = await client.get(f"{BASE}/bindings/1/history?{FILTERS}")
+    assert found.json() == expected.json()
+
+
+async def test_search_finds_a_run_by_its_resumer_and_their_reason(site: Served) -> None:
+    async with visitor(site, Role.READER) as user:
+        for text in ("eve", "looked, it is"):
+            page = (await user.get(f"/search?q={text}")).text
+            assert "/runs/run-update" in page
+            assert "looked, it is safe" in page
+
+
+async def test_fields_of_an_object_name_the_resumer(site: Served) -> None:
+    async with site.client(Role.AUDITOR) as client, visitor(site, Role.AUDITOR) as user:
+        changes = (await client.get(f"{BASE}/bindings/1/history?actor=eve")).json()["items"]
+        page = (await user.get(f"/bindings/1/objects/node-red?at={changes[0]['position']}")).text
+    fields, _, _ = page.partition('id="timeline"')
+    assert "looked, it is safe" in fields
