@@ -86,6 +86,27 @@ async def test_derived_label_does_not_count_even_after_a_rename(lab: Lab) -> Non
     assert run.held_part is None
 
 
+@pytest.mark.parametrize("name", ["core_switch", "renamed"])
+async def test_derived_label_is_no_manual_edit(lab: Lab, name: str) -> None:
+    config = {"track_renames": True, "on_drift": "hold"}
+    await lab.sync("a", {"Host": {"core_switch": {"id": 1, "label": None}}}, config=config)
+    lab.edit("core_switch", label="Core Switch")
+    await lab.sync("a", {"Host": {name: {"id": 1, "label": None}}}, config=config)
+    assert await lab.list_drift() == []
+
+    idle = await lab.plan("a", {"Host": {name: {"id": 1, "label": None}}}, config=config)
+    assert idle.manifest.operations_count == 0
+
+    await lab.sync("a", {"Host": {name: {"id": 1, "label": "front-1"}}}, config=config)
+    assert lab.find(name).values["label"] == "front-1"
+
+
+async def test_typed_label_is_a_manual_edit(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"core_switch": {"label": None}}})
+    lab.edit("core_switch", label="Do not touch")
+    assert await lab.list_drift() == [("core_switch", "label")]
+
+
 async def test_values_of_any_source_do_not_count(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"h": {"status": "planned"}}}, settings={"status": {"create_only": True}})
     lab.pipeline.add("LabTag", name="red")
