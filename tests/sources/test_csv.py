@@ -147,11 +147,29 @@ def test_only_the_spaces_around_a_quoted_cell_are_ignored(tmp_path: Path, line: 
     assert [row["name"], row["site"]] == cells
 
 
-def test_unclosed_quote_after_a_space_does_not_swallow_a_row_silently(tmp_path: Path) -> None:
-    text = 'name, note\nsw1, "Floor 1\nsw2, Rack 19"\nsw3, Floor 3\n'
+@pytest.mark.parametrize("header", ["name, site, note", "name,site,note"])
+def test_unclosed_quote_after_a_space_does_not_swallow_a_row_silently(tmp_path: Path, header: str) -> None:
+    text = f'{header}\nsw1, ams, "Floor 1\nsw2, ams, Rack 19"\nsw3, ams, Floor 3\n'
     unreadable, _ = read_file(CsvSource, tmp_path / "a.csv", text, "name")
     assert isinstance(unreadable, UnreadableRow)
     assert "line 2: a quote is not closed until line 3" in unreadable.error.message
+
+
+@pytest.mark.parametrize("rest", ["sw2, fra", 'sw2, "fra"'])
+def test_unclosed_quote_after_a_space_does_not_become_a_part_of_a_name(tmp_path: Path, rest: str) -> None:
+    with pytest.raises(SourceUnreadableError, match="line 2"):
+        read_file(CsvSource, tmp_path / "a.csv", f'name, site\nsw1, "ams\n{rest}\n', "name", "site")
+
+
+def test_tab_between_a_comma_and_a_quote_is_ignored(tmp_path: Path) -> None:
+    rows = read_file(CsvSource, tmp_path / "a.csv", 'name,site\nsw1,\t"ams"\n', "name", "site")
+    assert rows == [{"name": "sw1", "site": "ams"}]
+
+
+@pytest.mark.parametrize("first", ["name,site\nsw1,ams", "name\tsite\nsw1\tams"])
+def test_export_with_another_delimiter_is_not_skipped_as_titles(tmp_path: Path, first: str) -> None:
+    with pytest.raises(SourceUnreadableError, match="line 3"):
+        read_file(CsvSource, tmp_path / "a.csv", f"{first}\nname;site\nsw2;fra\n", "name", "site")
 
 
 @pytest.mark.parametrize(
