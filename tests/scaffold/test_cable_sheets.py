@@ -303,6 +303,7 @@ def test_site_of_an_end_is_found_by_its_side(ends: str, headings: str, cells: st
         ("Switch,Port,Remote Device,Remote Port,Port Type", "a,1,b,1,Rear Port", ["b"]),
         ("Switch,Switch Port,Panel,Panel Port", "a,1,b,1", ["a"]),
         ("Termination A,Termination B,Device A,Device B", "Console,Ethernet1,a,b", ["b"]),
+        (SIDES, "a,Front 1,b,FrontEnd1", ["b"]),
         (f"{SIDES},side_a_type", "a,console0,b,PSU 2,dcim.interface", ["a"]),
     ],
 )
