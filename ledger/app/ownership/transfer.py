@@ -9,7 +9,7 @@ from pydantic import BaseModel, ConfigDict, ValidationError
 from ledger.app.context import Context
 from ledger.app.lookup import select_binding
 from ledger.app.policy import predict_policy
-from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.runs.endings import try_noticing_endings
 from ledger.app.runs.next_pass import request_passes
 from ledger.app.runs.submit import validate_reason
 from ledger.core.errors import ConflictError, UnavailableError, UsageError

@@ -17,7 +17,7 @@ import structlog
 
 from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import select_binding, select_bindings
-from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.runs.endings import try_noticing_endings
 from ledger.app.settings import Settings
 from ledger.audit.checkpoint import (
     MalformedCheckpointError,

@@ -12,7 +12,7 @@ from contextlib import suppress
 from ledger.app.context import Context
 from ledger.app.destinations import Target, read_destination, resolve_run_destination, select_url
 from ledger.app.lookup import require_kind, select_binding
-from ledger.app.runs.branches import try_noticing_endings
+from ledger.app.runs.endings import try_noticing_endings
 from ledger.app.settings import DestinationSettings
 from ledger.audit.drift import DriftView, compare_with_baselines
 from ledger.core.errors import ConfigurationError, UnavailableError

@@ -1,7 +1,4 @@
-"""Detect Infrahub branches that were merged or deleted, and record those events in the ledger.
-
-Commands call this module before they read the ledger, so that their results include recent merges.
-"""
+"""Detect Infrahub branches that were merged or deleted, and record those events in the ledger."""
 
 from __future__ import annotations
 
@@ -16,7 +13,6 @@ from consumers.writer.delivery.branches import record_endings
 from consumers.writer.settings import WriterHooks
 from ledger.app.context import Context
 from ledger.app.destinations import build_infrahub_settings
-from ledger.app.lookup import parse_url_option
 from ledger.app.runs.local_writer import create_writer
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH
@@ -34,7 +30,6 @@ _WATCH_SECONDS = 10.0
 """How often a worker asks about open branches. A planner that can only commit waits this long after a merge."""
 
 _WATCH_TIMEOUT_SECONDS = 300.0
-_QUERY_TIMEOUT_SECONDS = 20.0
 
 
 @asynccontextmanager
@@ -98,21 +93,6 @@ async def notice_endings(
     # The destination's own branch may be the one that is gone.
     async with open_gateway(infrahub.model_copy(update={"branch": default_binding.branch})) as gateway:
         await record_endings(ledger, BranchClient(gateway), claim, on_wait=announce_wait_or_fail)
-
-
-async def try_noticing_endings(context: Context, url: str | None = None) -> None:
-    """Record merged and deleted branches, but only warn on failure, because queries must work without Infrahub."""
-    ledger = await context.get_ledger()
-    open_branches = await ledger.branches.list_open_lives(None if url is None else parse_url_option(url))
-    destinations = {destination.binding.url: destination for destination in context.settings.destination}
-    for base in {branch.base_binding for branch in open_branches}:
-        try:
-            destination = destinations.get(base.url) or context.settings.get_destination(base)
-            async with asyncio.timeout(_QUERY_TIMEOUT_SECONDS):
-                await notice_endings(context, destination)
-        except (ApplyLedgerError, TimeoutError) as error:
-            cause = error.message if isinstance(error, ApplyLedgerError) else "The check took too long."
-            context.reporter.warning(f"A merge into {base} may not be recorded yet. {cause}")
 
 
 async def watch_branches(context: Context, stop: asyncio.Event) -> None:
