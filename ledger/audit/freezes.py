@@ -53,8 +53,13 @@ class FrozenMerge(NamedTuple):
 
 async def list_halts(ledger: Ledger, selection: Selection) -> list[Halt]:
     """Return the freezes and pauses that overlap the selected period, in the order of their starts."""
-    halts = await _read_halts(ledger, selection)
-    return [halt for halt in halts if halt.end is None or halt.end.position > selection.after]
+    parts = selection.list_parts()
+    halts = []
+    for halt in await _read_halts(ledger, selection):
+        start = halt.starts[0].position if halt.starts else 0
+        if halt.end is None or any(part.first <= halt.end.position and start <= part.last for part in parts):
+            halts.append(halt)
+    return halts
 
 
 async def list_frozen_merges(ledger: Ledger, selection: Selection) -> list[FrozenMerge]:

@@ -13,6 +13,7 @@ from ledger.audit.changes import ChangeFilter, list_changes
 from ledger.audit.export import export_binding, open_export
 from ledger.audit.verify import verify_binding
 from ledger.core.errors import UsageError
+from ledger.core.principal import Principal
 from ledger.events.catalog import StoredEvent
 from tests.audit.test_changes import read, read_report, select
 from tests.audit.test_tables import list_messages, verify_as_reader
@@ -24,15 +25,20 @@ from tests.support.ledgers.tampering import edit
 
 DAY = timedelta(days=1)
 WRONG_CLOCKS = [pytest.param(-400, id="behind"), pytest.param(30, id="ahead")]
+_READ_INSERT_FUNCTION = "select pg_get_functiondef('ledger.insert_events'::regproc)"
+
+
+def shift_clock(definition: str, days: int) -> str:
+    return definition.replace("clock_timestamp()", f"clock_timestamp() + '{days} days'")
 
 
 async def record_runs(recording: Recorder, dsns: dict[str, str], errors: dict[str, int]) -> list[StoredEvent]:
     """Create each tag in a run of its own, while the clock is wrong by a number of days. Return all events."""
     tags = Tags(recording)
     async with connection_to(dsns["admin"]) as admin:
-        definition = await admin.fetchval("select pg_get_functiondef('ledger.insert_events'::regproc)")
+        definition = await admin.fetchval(_READ_INSERT_FUNCTION)
         for name, days in errors.items():
-            await admin.execute(definition.replace("clock_timestamp()", f"clock_timestamp() + '{days} days'"))
+            await admin.execute(shift_clock(definition, days))
             await tags.run("a", tag(name))
     return [event async for event in recording.ledger.events.iter_all(recording.binding_id)]
 
@@ -69,6 +75,28 @@ async def test_report_of_an_export_has_the_period_and_mentions_the_clock(
     assert "End of the report: 2 fields in 2 runs." in report["all"]
     assert "tags-2" not in report["all"]
     assert "clock went backwards" in report["result"]
+
+
+@pytest.mark.parametrize("is_lifted_under_wrong_clock", [True, False])
+async def test_report_lists_a_freeze_only_if_it_reaches_into_the_period(
+    recording: Recorder, private_dsns: dict[str, str], is_lifted_under_wrong_clock: bool
+) -> None:
+    ledger, ada = recording.ledger, Principal(name="ada")
+    await Tags(recording).run("a", tag("before"))
+    async with connection_to(private_dsns["admin"]) as admin:
+        definition = await admin.fetchval(_READ_INSERT_FUNCTION)
+        await admin.execute(shift_clock(definition, days=30))
+        await ledger.freezes.freeze(recording.binding_id, ada, "INC-1")
+        [row] = await ledger.bindings.list_all()
+        await admin.execute(shift_clock(definition, days=30 if is_lifted_under_wrong_clock else 0))
+        await ledger.freezes.unfreeze(recording.binding_id, ada, "over", position=row.head_position)
+        await admin.execute(definition)
+    await ledger.freezes.freeze(recording.binding_id, ada, "INC-2")
+
+    freezes = (await read_report(ledger, today()))["freezes"]
+
+    assert ("INC-1" not in freezes) == is_lifted_under_wrong_clock
+    assert "INC-2" in freezes
 
 
 async def test_verify_names_the_step_and_passes(recording: Recorder, private_dsns: dict[str, str]) -> None:
