@@ -145,13 +145,14 @@ async def test_submitter_is_not_blamed_if_the_log_does_not_say_who_turned_the_ch
     assert "off 0 not recorded" in (await read_report(recording.ledger))["unchecked"]
 
 
-async def test_report_finds_a_refused_resumption_by_its_reason(recording: Recorder) -> None:
+@pytest.mark.parametrize("where", [ChangeFilter(reason="INC-9"), ChangeFilter(actor="rhoda")], ids=["reason", "actor"])
+async def test_report_finds_a_refused_resumption(recording: Recorder, where: ChangeFilter) -> None:
     await recording.commit(PLAN)
     await recording.refused(PLAN)
     await recording.submit_resume(PLAN, by="rhoda", reason="INC-9")
     await recording.event("plan.refused", PlanRefused(findings=[], actor="rhoda", reason="INC-9"), PLAN.run_id, n=1)
 
-    report = await read_report(recording.ledger, ChangeFilter(reason="INC-9"))
+    report = await read_report(recording.ledger, where)
     assert report["refusals"].count("Refused by the writer") == 1
     assert "Attempted by rhoda" in report["refusals"]
 
