@@ -217,14 +217,18 @@ def _describe_object(record: Record) -> Record:
         "name": format_name(record["identity"], kind=record["kind"]),
         "in_doubt": record["in_doubt"] or None,
     }
-    found = [name for name in record["found"] if name in record["fields"]]
-    row["found"] = ", ".join(found) or None
+    found_fields = [name for name in record["found"] if name in record["fields"]]
+    findings = [record["found"][name] for name in found_fields]
+    row["found"] = ", ".join(found_fields) or None
     if record["found_deletion"]:
+        findings = [record["found_deletion"]]
         row |= {"fields": "found deleted in Infrahub", "found": None}
-        row |= {key: record["found_deletion"][key] for key in ("position", "recorded_at", "run_id")}
     elif not record["fields"] and record["delete_recorded"]:
         row["fields"] = "left alone: not in the source"
-    return row
+
+    # The record names the last write, which cannot explain what a later run has found.
+    latest = max([record, *findings], key=lambda step: step["position"] or 0)
+    return row | {key: latest[key] for key in ("position", "recorded_at", "run_id")}
 
 
 def _print_rows(rows: Sequence[Record], columns: Sequence[str], *, spare: Sequence[str]) -> None:

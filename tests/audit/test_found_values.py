@@ -13,6 +13,7 @@ from ledger.app.tokens import Role
 from ledger.audit.history import Blame, History, get_blame, get_history
 from ledger.audit.lookup import get_node
 from ledger.audit.state import list_state_changes, list_states
+from ledger.cli.replay import _describe_object
 from ledger.database.connections import Session
 from ledger.plan.describe import SENSITIVE
 from ledger.store.history import END_OF_LOG
@@ -94,6 +95,19 @@ async def test_state_has_a_found_value_until_the_next_write(lab: Lab, new: str |
     async with lab.pipeline.open_ledger() as ledger:
         [change] = await list_state_changes(ledger, lab.pipeline.binding_id, found.position - 1, found.position)
     assert change.list_fields() == {"note": {"before": "old", "after": new}}
+
+
+async def test_table_of_changes_names_the_run_that_found_a_value(lab: Lab) -> None:
+    await lab.sync("sheet", host(note="old"))
+    await correct_on_both_sides(lab, note="new")
+    [found] = (await read_history(lab)).found
+    async with lab.pipeline.open_ledger() as ledger:
+        [change] = await list_state_changes(ledger, lab.pipeline.binding_id, found.position - 1, found.position)
+
+    row = _describe_object(change.to_dict())
+
+    assert row["run_id"] == found.run_id
+    assert row["position"] == found.position
 
 
 async def test_state_has_an_adopted_object_that_was_never_written(lab: Lab) -> None:
