@@ -527,13 +527,15 @@ def _print_blame(item: Blame) -> None:
         if field.kept_edit:
             _, value = format_pair((field.found or field).value, field.kept_edit.value)
             _print_kept_edit(f"{field.field} was changed to {value} in Infrahub", field.kept_edit)
-    if item.kept_deletion:
+    if item.kept_deletion and not item.found_deletion:
         _print_kept_edit("This object was deleted in Infrahub", item.kept_deletion)
     inherited = [field.field for field in item.fields if field.inherited_from is not None]
     if inherited:
         print_line(f"Inherited from the default branch: {', '.join(inherited)}")
     if item.found_deletion:
         _print_found_deletion(item.found_deletion)
+        if item.kept_deletion:
+            _print_decision_to_keep(item.kept_deletion)
     elif item.deletion:
         _print_deletion(item.deletion)
     elif delete := item.recorded_delete:
@@ -554,8 +556,12 @@ def _print_blame(item: Blame) -> None:
 
 def _print_kept_edit(statement: str, edit: KeptEdit) -> None:
     author = f" by {edit.edit_author}" if edit.edit_author else ""
-    decision = edit.decision
     print_line(f"{statement}{author}, as reported by the plan.", "yellow")
+    _print_decision_to_keep(edit)
+
+
+def _print_decision_to_keep(edit: KeptEdit) -> None:
+    decision = edit.decision
     print_line(f"  Kept by {decision.principal} at {format_time(decision.at)}, in run {edit.run_id}: {decision.reason}")
 
 

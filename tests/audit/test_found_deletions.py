@@ -122,6 +122,9 @@ async def test_deletion_that_a_person_keeps_is_found(net: Network) -> None:
     [blame] = await net.app.blame(node_id)
     assert blame.found_deletion is not None
     assert blame.kept_deletion is not None
+    printed = net.cli.expect(0, "blame", node_id)
+    assert printed.count("This object was deleted in Infrahub") == 1
+    assert "Kept by" in printed
     assert "sw3" not in net.read()
 
 
