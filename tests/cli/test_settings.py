@@ -78,7 +78,7 @@ def test_duplicate_destination_is_rejected(tmp_path: Path, second: str) -> None:
 
 @pytest.mark.parametrize(
     ("content", "message"),
-    [(b"", "is empty"), (b" \n", "is empty"), (b"\xff\xfe", "cannot be read"), (None, "readable")],
+    [(b"", "is empty"), (b" \n", "is empty"), (b"caf\xe9", "cannot be read"), (None, "readable")],
 )
 def test_unusable_token_file_is_rejected(tmp_path: Path, content: bytes | None, message: str) -> None:
     path = tmp_path / "token"

@@ -31,7 +31,7 @@ KINDS_BY_QUERY: dict[str, AbstractSet[str]] = {
     "approval_events": START_KINDS | APPROVAL_KINDS | {"plan.refused"},
 }
 STATES_BY_QUERY: dict[str, AbstractSet[str]] = {
-    "notable_runs": {state for state in RUN_STATES if state.is_unapproved},
+    "notable_runs": {state for state in RUN_STATES if state.is_unapproved or state.is_complete},
     "final_runs": set(RunState) - {RunState.OPEN, RunState.WAITING, RunState.STOPPED},
 }
 
