@@ -49,37 +49,46 @@ where o.to_position is null or o.to_position > $3;
 -- name: ownership_versions
 -- The versions of the ownership of the nodes $2 up to position $3, oldest first, each with the run that has made it, if
 -- any. For a merge, that is the last run which changed the node's ownership on the branch.
-select o.node_id, o.from_position as position, run.*,
-       json_build_object('kind', o.kind, 'claims', o.claims, 'owners', o.owners, 'released', o.released,
-                         'baseline_overrides', o.baseline_overrides) as document
-from unnest($2::text[]) as wanted (node_id)
-cross join lateral (
-    -- The offset keeps this a lookup by node, even without statistics.
-    select * from ledger.ownership where binding_id = $1 and node_id = wanted.node_id offset 0
-) o
-left join lateral (
-    select e.binding_id as log_id, e.run_id, e.recorded_at as ended_at, a.source,
-           coalesce(p.body::json ->> 'is_mapping_changed' = 'true', false) as is_mapping_changed
-    from (
-        select o.binding_id, o.from_position as position
-        union all
-        select merged.binding_id, merged.from_position
-        from ledger.merge m
-        join ledger.ownership merged on (merged.binding_id, merged.node_id) = (m.branch_binding_id, o.node_id)
-        where (m.binding_id, m.position) = (o.binding_id, o.from_position)
-          and merged.from_position between m.opened_position and m.head_position
-    ) place
+with version as (
+    select o.node_id, o.from_position as position, run.*,
+           json_build_object('kind', o.kind, 'claims', o.claims, 'owners', o.owners, 'released', o.released,
+                             'baseline_overrides', o.baseline_overrides) as document
+    from unnest($2::text[]) as wanted (node_id)
     cross join lateral (
-        select * from ledger.event where (binding_id, position) = (place.binding_id, place.position) limit 1) e
-    join ledger.artifact a on (a.binding_id, a.run_id) = (e.binding_id, e.run_id)
-    join ledger.plan p on p.checksum = a.plan_checksum
-    where e.kind <> 'branch.closed'
-    order by e.position desc limit 1
-) run on true
-where o.from_position <= $3
-  -- An earlier branch of the same name has left its versions behind, but not its writes.
-  and o.from_position > all (select position from ledger.event where binding_id = $1 and kind = 'branch.opened')
-order by o.from_position, o.node_id;
+        -- The offset keeps this a lookup by node, even without statistics.
+        select * from ledger.ownership where binding_id = $1 and node_id = wanted.node_id offset 0
+    ) o
+    left join lateral (
+        select e.binding_id as log_id, e.run_id, e.recorded_at as ended_at, a.source, a.plan_checksum
+        from (
+            select o.binding_id, o.from_position as position
+            union all
+            select merged.binding_id, merged.from_position
+            from ledger.merge m
+            join ledger.ownership merged on (merged.binding_id, merged.node_id) = (m.branch_binding_id, o.node_id)
+            where (m.binding_id, m.position) = (o.binding_id, o.from_position)
+              and merged.from_position between m.opened_position and m.head_position
+        ) place
+        cross join lateral (
+            select * from ledger.event where (binding_id, position) = (place.binding_id, place.position) limit 1) e
+        join ledger.artifact a on (a.binding_id, a.run_id) = (e.binding_id, e.run_id)
+        where e.kind <> 'branch.closed'
+        order by e.position desc limit 1
+    ) run on true
+    where o.from_position <= $3
+      -- An earlier branch of the same name has left its versions behind, but not its writes.
+      and o.from_position > all (select position from ledger.event where binding_id = $1 and kind = 'branch.opened')
+), remapped as (
+    -- A manifest is slow to parse, so this reads each plan once instead of once for each version.
+    -- The offset keeps the filter from being applied before the distinct.
+    select plan_checksum
+    from (select distinct plan_checksum from version offset 0) used
+    where (select body::json ->> 'is_mapping_changed' = 'true' from ledger.plan where checksum = used.plan_checksum)
+)
+select node_id, position, log_id, run_id, ended_at, source, document,
+       plan_checksum in (select plan_checksum from remapped) as is_mapping_changed
+from version
+order by position, node_id;
 
 -- name: nodes_with_changed_ownership
 -- The nodes whose ownership has a version that begins or ends from position $2 to $3.
