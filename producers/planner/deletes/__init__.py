@@ -8,4 +8,6 @@ Two modules keep an object intact until it is actually deleted:
 
 * ``containment`` keeps the object's parts, such as the ports of a device.
 * ``unlinks`` keeps the links that point to the object.
+
+``surroundings`` finds what must be read again if a delete was planned from the caches.
 """
