@@ -115,7 +115,8 @@ class Network:
     async def plan(self, **options: Any) -> Plan:
         source = {"name": self.server.name, "settings": {"url": self.server.url, "token": self.server.token}}
         loaded = write_config(self.lab.pipeline.folder, {}, MAPPING, source=source, **self.config)
-        defaults = {"ownership": await self.lab.read_ownership(), "approval": ALL_WAIT, "prune": True}
+        ownership = await self.lab.read_ownership()
+        defaults: dict[str, Any] = {"ownership": ownership, "approval": ALL_WAIT, "prune": True}
         return await self.lab.pipeline.plan_loaded(loaded, continue_on_error=True, **(defaults | options))
 
     async def plan_cached_and_full(self, **options: Any) -> tuple[Plan, Plan]:
