@@ -121,8 +121,8 @@ mutants: $(TOOLS) ## disable each critical line, and check that a test fails
 	@bash scripts/require.sh kafka
 	@$(RUN) -m scripts.mutants
 
-bench: $(TOOLS) ## run the benchmarks (BENCH_ARGS="--only NAME")
-	@$(RUN) -m benchmarks --state $(STATE) $(BENCH_ARGS)
+bench: $(TOOLS) ## time every feature at two sizes (BENCH_ARGS="--only GROUP")
+	@$(RUN) -m benchmarks.features --state $(STATE) $(BENCH_ARGS)
 
 LOCK := uv pip compile --quiet --universal --python-version 3.11 --no-emit-index-url --no-header --generate-hashes
 lock: ## update the lock files (needs uv); they leave out the extra ctl, which would hold rich back

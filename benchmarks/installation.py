@@ -11,7 +11,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Container, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -53,7 +53,6 @@ class Installation:
     size: int
     edited: Literal["device type", "port", "ports in turn"] = "port"
     edits: int = 0
-    executable: Path = THIS_EXECUTABLE
 
     @property
     def environment(self) -> dict[str, str]:
@@ -90,7 +89,7 @@ class Installation:
         Raises:
             RuntimeError: Its exit status was not zero.
         """
-        cost, _ = run_command(arguments, self.folder, self.environment, executable=self.executable)
+        cost, _ = run_command(arguments, self.folder, self.environment)
         return cost
 
 
@@ -110,13 +109,12 @@ def run_command(
     folder: Path,
     environment: Mapping[str, str],
     *,
-    expected: Container[int] = (0,),
     executable: Path = THIS_EXECUTABLE,
 ) -> tuple[Cost, str]:
     """Run apply-ledger in a folder, and return its cost and its standard output.
 
     Raises:
-        RuntimeError: Its exit status is not among the ``expected`` ones.
+        RuntimeError: Its exit status was not zero.
     """
     command = [str(executable), *arguments]
     output, errors = folder / "output.txt", folder / "errors.txt"
@@ -124,7 +122,7 @@ def run_command(
         process = subprocess.Popen(command, cwd=folder, env=environment, stdout=stdout, stderr=stderr)
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
-    if process.returncode not in expected:
+    if process.returncode != 0:
         printed = output.read_text() + errors.read_text()
         raise RuntimeError(f"{' '.join(command)} ended with status {process.returncode}:\n{printed}")
     return Cost(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / _MAXRSS_PER_MIB), output.read_text()
@@ -139,13 +137,13 @@ def open_installation(size: int) -> Iterator[Installation]:
 
 
 @contextmanager
-def open_new_installation(size: int, *, existing: int, executable: Path = THIS_EXECUTABLE) -> Iterator[Installation]:
+def open_new_installation(size: int, *, existing: int) -> Iterator[Installation]:
     """Yield an installation that has never synced its ``size`` rows. Its sandbox has the first ``existing`` objects."""
     with tempfile.TemporaryDirectory() as name, run_sandbox(fill=partial(_fill_sandbox, existing)) as url:
         folder = Path(name)
         folder.chmod(0o755)  # For root, PostgreSQL runs under another account.
         (folder / "config.yml").write_text(yaml.safe_dump(_build_configuration()))
-        installation = Installation(folder, url, size, executable=executable)
+        installation = Installation(folder, url, size)
         installation.write_rows()
         try:
             yield installation

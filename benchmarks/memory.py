@@ -32,10 +32,15 @@ def read_peak_mib() -> float:
     Linux uses ``/proc``, because ``getrusage`` there includes the parent's memory from before ``exec``.
     """
     if _STATUS.exists():
-        line = next(line for line in _STATUS.read_text(encoding="ascii").splitlines() if line.startswith("VmHWM:"))
-        return int(line.split()[1]) * 1024 / _MIB
+        return parse_peak_mib(_STATUS)
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return peak / _MIB if sys.platform == "darwin" else peak / 1024
+
+
+def parse_peak_mib(status: Path) -> float:
+    """Return the peak memory in MiB from a process's ``status`` file in ``/proc``."""
+    line = next(line for line in status.read_text(encoding="ascii").splitlines() if line.startswith("VmHWM:"))
+    return int(line.split()[1]) * 1024 / _MIB
 
 
 def _call_and_measure(function: Callable[..., T], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[T, float]:

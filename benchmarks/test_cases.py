@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from pathlib import Path
 
 import pytest
@@ -11,7 +10,6 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.cases import CASES
 from benchmarks.model import Figure, Series, Target, compute_ratio, run_interleaved
-from benchmarks.publish import PAGE, publish_results
 
 
 @pytest.mark.slow
@@ -32,10 +30,6 @@ def test_case_prints_and_saves_results(name: str, folder: Path, capsys: pytest.C
             assert value > 0 or series["unit"] == "kB"  # A small run can fit in existing pages.
     assert "noise: fixed loop" in (folder / "bench.txt").read_text(encoding="utf-8")
     assert list((folder / "scratch").iterdir()) == []
-    if name == "passes":
-        page = Path(shutil.copy(PAGE, folder))
-        publish_results(folder / "bench.json", page)
-        assert "with 71 objects" in page.read_text(encoding="utf-8")
 
 
 def test_alternate_rounds_run_in_reverse() -> None:

@@ -67,6 +67,13 @@ def run_worker(executable: Path, folder: Path, environment: Mapping[str, str], s
     (folder / "apply-ledger.toml").write_text(_SETTINGS.format(url=environment["INFRAHUB_ADDRESS"]))
     # This starts the database, which would otherwise count as a child of the worker.
     run_command(["migrate"], folder, environment, executable=executable)
+    with start_worker(executable, folder, environment, sync) as worker:
+        yield worker
+
+
+@contextmanager
+def start_worker(executable: Path, folder: Path, environment: Mapping[str, str], sync: str) -> Iterator[Worker]:
+    """Yield a worker for a folder that has its settings, and whose database is running."""
     command = [str(executable), "work"]
     with_log = {**environment, "APPLY_LEDGER_LOG_LEVEL": "info"}
     with subprocess.Popen(command, cwd=folder, env=with_log, stderr=subprocess.PIPE, text=True) as process:

@@ -1,4 +1,4 @@
-"""What ``sync`` costs apart from time: disk space, events, queries and memory.
+"""What ``sync`` costs apart from time: disk space, events and queries.
 
 None of these depends on the machine's load, so each case has one round.
 """
@@ -6,7 +6,6 @@ None of these depends on the machine's load, so each case has one round.
 from __future__ import annotations
 
 import asyncio
-import os
 from collections.abc import Sequence
 
 from benchmarks.destination import count_queries
@@ -60,16 +59,6 @@ def measure_queries(options: RunOptions) -> Sequence[Figure]:
     return [compute_ratio(name, counts[1], counts[0], Target("at most", 1.2))]
 
 
-def measure_first_load(options: RunOptions) -> Sequence[Figure]:
-    """Measure one ``sync`` that plans and creates every object. ``BENCH_LOAD_OBJECTS`` sets their number."""
-    size = options.choose_size(int(os.environ.get("BENCH_LOAD_OBJECTS", "100000")), 5)
-    with open_new_installation(size, existing=0) as installation:
-        cost = installation.sync()
-    peak = Series("peak memory", "MiB", (cost.peak_mib,))
-    time = Series("processor time", "s", (cost.seconds,))
-    return [Figure(f"peak memory of a first load of {size:,} objects", peak, Target("at most", 1280), details=(time,))]
-
-
 def _add_up_run_directories(installation: Installation) -> int:
     paths = installation.folder.glob(".infrahub-sync-cache/inventory/*/**/*")
     return sum(path.stat().st_size for path in paths if path.is_file())
@@ -85,5 +74,4 @@ CASES = (
     Case("run-directories", "disk space after 15 and 30 one-field changes", measure_run_directories),
     Case("unclaimed", "events of one change beside objects that no source claims", measure_events),
     Case("queries", "queries of one change with 300 and 3,000 ports", measure_queries),
-    Case("first-load", "memory of a sync that creates 100,000 objects", measure_first_load),
 )

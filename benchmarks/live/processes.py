@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-_CHILD = Path(__file__).with_name("child.py")
+_CHILD = Path(__file__).parents[1] / "child.py"
 _MAX_ERROR_LENGTH = 4000
 _ABORTED = 256 - signal.SIGABRT
 """The exit code of the launcher if its command has aborted."""

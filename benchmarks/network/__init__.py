@@ -1,1 +1,1 @@
-"""A network of any size that three sources describe, and an installation that syncs them."""
+"""A network of any size that three sources describe."""

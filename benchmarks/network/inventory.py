@@ -1,4 +1,4 @@
-"""The rows of the three sources, and a sandbox that already agrees with them.
+"""The rows of the three sources.
 
 ``netbox`` has everything. ``discovery`` adds the MAC addresses of ports, and ``assets`` the serial numbers of devices.
 Those two only update, and spell names in their own way. The mappings are beside this module.
@@ -11,13 +11,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from producers.config_loader import read_yaml_document
-from scripts.servers.sandbox.store.store import SandboxStore
-
 Row = dict[str, Any]
 
 MAPPINGS = Path(__file__).parent
 SOURCES = ("netbox", "discovery", "assets")
+MAX_SITES = 256
+"""Each site has its own second byte in the addresses."""
 OBJECTS_PER_SITE = 1_240
 """With the default shape: 20 devices, 960 ports, 120 addresses, 120 cables, and racks, VLANs and prefixes."""
 
@@ -27,7 +26,7 @@ _TRUNKS, _ADDRESSES, _CABLED, _DESCRIBED, _ENABLED = 4, 6, 12, 24, 40
 
 @dataclass(frozen=True)
 class Shape:
-    """The number of sites, which is at most 256, of devices in each site, and of ports on each device."""
+    """The number of sites, of devices in each site, and of ports on each device."""
 
     sites: int
     devices: int = 20
@@ -50,10 +49,6 @@ class Inventory:
         self._platform = self._add("platforms", name="acme-os", maker=maker)
         for site in range(shape.sites):
             self._add_site(site)
-
-    def count_objects(self) -> int:
-        """Return the number of objects in the destination."""
-        return sum(len(rows) for rows in self.rows["netbox"].values())
 
     def _add(self, endpoint: str, *, source: str = "netbox", **columns: Any) -> Row:
         """Add a row, and return a reference to it."""
@@ -120,28 +115,3 @@ class Inventory:
             self._add("ports", source="discovery", host=host, ifName=f"Gi1/0/{number}", mtu=mtu, mac=mac)
             ports.append(port)
         return ports
-
-
-def fill_sandbox(shape: Shape, store: SandboxStore) -> None:
-    """Create what the three sources would write. One request for each object would take far longer."""
-    rows = Inventory(shape).rows
-    for port, discovered in zip(rows["netbox"]["ports"], rows["discovery"]["ports"], strict=True):
-        port["state"] = "active" if port["enabled"] else "disabled"  # The results of the mapping's transforms.
-        port["l2"] = "trunk" if port["tagged"] else "access"
-        port["enriched"] = {"mac_address": discovered["mac"]}
-    for device, registered in zip(rows["netbox"]["devices"], rows["assets"]["register"], strict=True):
-        device["enriched"] = {"serial_number": registered["Serial"]}
-
-    node_ids: dict[tuple[str, int], str] = {}
-    for entry in read_yaml_document(MAPPINGS / "netbox.yml")["schema_mapping"]:
-        for row in rows["netbox"][entry["mapping"]]:
-            values = row.get("enriched", {})
-            for field in entry["fields"]:
-                value = row[field["mapping"]]
-                if isinstance(value, list):
-                    value = [node_ids[field["reference"], peer["id"]] for peer in value]
-                elif isinstance(value, dict):
-                    value = node_ids[field["reference"], value["id"]]
-                values[field["name"]] = value
-            present = {name: value for name, value in values.items() if value}
-            node_ids[entry["name"], row["id"]] = store.create(entry["name"], present)

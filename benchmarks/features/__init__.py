@@ -1,0 +1,1 @@
+"""Every feature through each interface, at two sizes, and against another version."""

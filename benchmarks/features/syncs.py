@@ -1,0 +1,233 @@
+"""Features that bring sources into Infrahub: the first load, passes, and further sources."""
+
+from __future__ import annotations
+
+import time
+from dataclasses import replace
+from functools import cached_property
+
+from benchmarks.destination import fetch_row_count
+from benchmarks.features.group import Group, feature
+from benchmarks.features.installation import Installation
+from benchmarks.features.model import Cost, expect, expect_at_least, expect_text
+from benchmarks.features.sources import DEVICE
+from benchmarks.worker import Worker, start_worker
+
+
+def time_unchanged_pass(installation: Installation, source: str = "netbox", options: str = "") -> Cost:
+    """Time a pass that must find nothing to do."""
+    output = installation.sync(source, options)
+    expect("the outcome", output.json["outcome"], "unchanged")
+    return output.cost
+
+
+def time_edit(installation: Installation) -> Cost:
+    """Edit one device, and time the pass that writes it."""
+    description = installation.sources.edit_device()
+    output = installation.sync()
+    expect("the number of writes", output.json["run"]["applied"], 1)
+    expect("the description", _read_description(installation), description)
+    return output.cost
+
+
+def _read_description(installation: Installation) -> str | None:
+    device = installation.find_device(DEVICE)
+    return None if device is None else str(device["description"]["value"])
+
+
+class Load(Group):
+    """A new ledger, and a plan that creates every object."""
+
+    @feature("migrate: a new ledger")
+    def migrate(self) -> Cost:
+        output = self.installation.run("migrate")
+        expect("the runs of a new ledger", self.installation.run("runs --output json").json, [])
+        return output.cost
+
+    @feature("plan")
+    def plan(self) -> Cost:
+        output = self.installation.run("plan --config-file netbox.yml --output json")
+        plan = output.json
+        expect("the number of creates", plan["counts"]["create"], self.sources.first_count)
+        self.installation.first_run = plan["run_id"]
+        self._checksum = plan["plan_checksum"]
+        return output.cost
+
+    @feature("show")
+    def show(self) -> Cost:
+        output = self.installation.run(f"show {self.installation.first_run}")
+        expect_text(output.text, self._checksum)
+        return output.cost
+
+    @feature("show --output json")
+    def show_json(self) -> Cost:
+        output = self.installation.run(f"show {self.installation.first_run} --output json")
+        expect("the number of resources", len(output.json["resources"]), self.sources.first_count)
+        return output.cost
+
+    @feature("apply")
+    def apply(self) -> Cost:
+        run_id = self.installation.first_run
+        output = self.installation.run(f"apply {run_id} --expected-checksum {self._checksum} --output json")
+        expect("the number of created objects", output.json["created"], self.sources.first_count)
+        return output.cost
+
+    @feature("sync: the first pass after it")
+    def sync(self) -> Cost:
+        return time_unchanged_pass(self.installation)
+
+
+class Schedules(Group):
+    """The passes of a worker. Their memory is that of the worker and its descendants at rest."""
+
+    @cached_property
+    def _worker(self) -> Worker:
+        installation = self.installation
+        started = start_worker(installation.executable, installation.folder, installation.environment, "netbox")
+        worker = self.processes.enter_context(started)
+        worker.time_pass()  # The first pass starts the process from which the others are forked.
+        return worker
+
+    @feature("syncs trigger: an idle pass")
+    def idle_pass(self) -> Cost:
+        cost = self._time_pass()
+        status = self.installation.run("status netbox --output json").json
+        expect("the state", status["state"], "in_sync")
+        expect("the runs of the pass", status["last_pass_runs"], [])
+        return cost
+
+    @feature("syncs trigger: one edit")
+    def edit(self) -> Cost:
+        description = self.sources.edit_device()
+        cost = self._time_pass()
+        expect("the description", _read_description(self.installation), description)
+        return cost
+
+    def _time_pass(self) -> Cost:
+        worker = self._worker
+        rows_before, started = fetch_row_count(self.installation.url), time.perf_counter()
+        cpu_seconds = worker.time_pass()
+        seconds = time.perf_counter() - started
+        rows = fetch_row_count(self.installation.url) - rows_before
+        return Cost(seconds, cpu_seconds, worker.measure_memory(), rows)
+
+
+class Passes(Group):
+    """Everyday passes on the command line."""
+
+    @feature("sync: one edit")
+    def edit(self) -> Cost:
+        return time_edit(self.installation)
+
+    @feature("sync: the pass after it")
+    def next_pass(self) -> Cost:
+        return time_unchanged_pass(self.installation)
+
+    @feature("sync: an idle pass")
+    def idle_pass(self) -> Cost:
+        output = self.installation.sync()
+        expect("the shortcut", output.json["shortcut"], True)
+        return output.cost
+
+    @feature("sync --full-extract")
+    def full_read(self) -> Cost:
+        return time_unchanged_pass(self.installation, options="--full-extract")
+
+    @feature("drift: one manual edit")
+    def drift(self) -> Cost:
+        self._set_description("Typed in Infrahub")
+        output = self.installation.run("drift --output json")
+        expect("the number of drifted fields", len(output.json), 1)
+        return output.cost
+
+    @feature("sync: one manual edit")
+    def manual_edit(self) -> Cost:
+        # Each version follows its own default, which is to hold the update or to apply it.
+        output = self.installation.sync()
+        expect("the number of planned writes", output.json["run"]["planned"], 1)
+
+        self._set_description(self.sources.rows["netbox"]["devices"][0]["description"])
+        self.installation.sync()  # This ends the request, which the next group does not expect.
+        return output.cost
+
+    def _set_description(self, text: str) -> None:
+        device = self.installation.find_device(DEVICE)
+        assert device is not None
+        data = f'{{id: "{device["id"]}", description: {{value: "{text}"}}}}'
+        self.installation.query_sandbox(f"mutation {{ DcimDeviceUpdate(data: {data}) {{ ok }} }}")
+
+
+class FurtherSources(Group):
+    """Two sources that add fields. One disagrees with the first source about a port of each device."""
+
+    @feature("sync: the first pass of assets")
+    def assets(self) -> Cost:
+        output = self.installation.sync("assets")
+        expect("the number of updates", output.json["run"]["updated"], len(self.sources.rows["assets"]["register"]))
+        return output.cost
+
+    @feature("sync: the first pass of discovery")
+    def discovery(self) -> Cost:
+        for port in self.sources.list_first_ports("discovery"):
+            port["mtu"] = 1234
+        self.sources.write("discovery")
+        output = self.installation.sync("discovery")
+        with_address = [port for port in self.sources.rows["discovery"]["ports"] if port["mac"]]
+        expect("the number of updates", output.json["run"]["updated"], len(with_address))
+        return output.cost
+
+    @feature("sync: the next pass of netbox")
+    def next_pass(self) -> Cost:
+        output = self.installation.sync()
+        expect("the number of planned writes", output.json["plan"]["operations_count"], 0)
+        return output.cost
+
+    @feature("conflicts")
+    def conflicts(self) -> Cost:
+        output = self.installation.run("conflicts --all --output json")
+        expect("the number of conflicts", len(output.json), len(self.sources.list_first_ports()))
+        return output.cost
+
+    @feature("API: conflicts")
+    def api_conflicts(self) -> Cost:
+        output = self.server.get("/api/v1/bindings/1/conflicts?all=true")
+        expect_at_least("conflicts", len(output.json["items"]), self.sources.shape.devices // 2)
+        return output.cost
+
+    @feature("page: conflicts")
+    def conflicts_page(self) -> Cost:
+        output = self.server.get("/conflicts")
+        expect_text(output.text, "1234")
+        return output.cost
+
+    @feature("resolve")
+    def resolve(self) -> Cost:
+        port = f"{DEVICE} GigabitEthernet1/0/1"
+        output = self.installation.run(f"resolve {port} --field mtu --use netbox --reason Measured --output json")
+        expect("the number of resolved fields", output.json["count"], 1)
+        return output.cost
+
+    @feature("ownership release")
+    def release(self) -> Cost:
+        output = self.installation.run("ownership release assets --yes --reason Retired --output json")
+        expect("the number of objects", output.json["objects"], len(self.sources.rows["assets"]["register"]))
+        return output.cost
+
+
+class Python(Group):
+    """The Python API, which differs from the command line by starting only once. The costs are those of one call."""
+
+    @feature("Python: plan and apply, of many small runs")
+    def small_runs(self) -> Cost:
+        shape = self.sources.shape
+        return self._time_calls("small-runs", str(shape.sites * shape.devices))
+
+    @feature("Python: blame")
+    def blame(self) -> Cost:
+        return self._time_calls("blame", DEVICE)
+
+    def _time_calls(self, *arguments: str) -> Cost:
+        output = self.installation.run_python(*arguments)
+        report = output.json
+        expect("the result of each call", report["result"], 1)
+        return replace(output.cost, seconds=report["seconds"], cpu_seconds=report["cpu_seconds"], rows=None)
