@@ -157,8 +157,9 @@ def open_installation(executable: Path, shape: Shape, bytecode_cache: Path) -> I
         environment = build_environment(folder, url)
         environment["APPLY_LEDGER_CHECKPOINT_KEYS"] = str(folder / "keys")
         environment["PYTHONPYCACHEPREFIX"] = str(bytecode_cache)
-        # This does not use `run`, which needs the sandbox. Ctrl-C stops that too.
-        stack.callback(
-            subprocess.run, [executable, "down", "--force"], cwd=folder, env=environment, capture_output=True
-        )
-        yield Installation(executable, folder, url, environment, Sources(folder, shape))
+        try:
+            yield Installation(executable, folder, url, environment, Sources(folder, shape))
+        finally:
+            # `Installation.run` needs the sandbox, which Ctrl-C has stopped too.
+            command = [str(executable), "down", "--force"]
+            subprocess.run(command, cwd=folder, env=environment, capture_output=True, check=False)

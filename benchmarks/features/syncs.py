@@ -203,7 +203,8 @@ class FurtherSources(Group):
     @feature("resolve")
     def resolve(self) -> Cost:
         port = f"{DEVICE} GigabitEthernet1/0/1"
-        output = self.installation.run(f"resolve {port} --field mtu --use netbox --reason Measured --output json")
+        choice = "--field mtu --use netbox --reason Measured --yes"
+        output = self.installation.run(f"resolve {port} {choice} --output json")
         expect("the number of resolved fields", output.json["count"], 1)
         return output.cost
 

@@ -14,8 +14,8 @@ _BINDING = "/bindings/1"
 
 
 def _find_object_path(server: Server) -> str:
-    items = server.fetch_json(f"{_API}/objects?name={DEVICE}&kind=DcimDevice")["items"]
-    return f"{_BINDING}/objects/{items[0]['key']}"
+    (device,) = server.fetch_json(f"{_API}/objects?name={DEVICE}&kind=DcimDevice")
+    return f"{_BINDING}/objects/{device['key']}"
 
 
 class Api(Group):
@@ -27,7 +27,9 @@ class Api(Group):
 
     @feature("API: syncs")
     def syncs(self) -> Cost:
-        return self._time_list(f"{_API}/syncs")
+        output = self.server.get(f"{_API}/syncs")
+        expect_at_least("syncs", len(output.json), 1)
+        return output.cost
 
     @feature("API: runs")
     def runs(self) -> Cost:
@@ -35,7 +37,7 @@ class Api(Group):
 
     @feature("API: the large run")
     def run(self) -> Cost:
-        output = self.server.get(f"{self._run_path}/summary")
+        output = self.server.get(self._run_path)
         expect("the number of created objects", output.json["created"], self.sources.first_count)
         return output.cost
 
@@ -49,7 +51,9 @@ class Api(Group):
 
     @feature("API: search")
     def search(self) -> Cost:
-        return self._time_list(f"{_API}/objects?name={DEVICE}")
+        output = self.server.get(f"{_API}/objects?name={DEVICE}")
+        expect("the first match", output.json[0]["name"], DEVICE)
+        return output.cost
 
     @feature("API: blame")
     def blame(self) -> Cost:
@@ -72,7 +76,7 @@ class Api(Group):
     @feature("API: the review of the large run")
     def review(self) -> Cost:
         output = self.server.send_once("GET", f"{self._run_path}/review")
-        expect_text(output.text, "tag-0")
+        expect("the number of creates", output.json["counts"]["create"], self.sources.first_count)
         return output.cost
 
     @feature("API: verify")
