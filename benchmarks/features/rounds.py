@@ -89,7 +89,7 @@ def _take_turn(sample: Sample, step: Callable[[Group], Cost], group: Group) -> S
         cost = step(group)
     except Exception as error:  # noqa: BLE001 - one failure must not lose the hour of measurements around it
         if sample.is_baseline and isinstance(error, MissingFeatureError):
-            print(f"{label}: lacks it", file=sys.stderr)
+            print(f"{label}: lacks it. {error}", file=sys.stderr)
             return sample
         failure = f"{type(error).__name__}: {error}"
         print(f"{label}: FAILED with {failure}", file=sys.stderr)

@@ -202,7 +202,7 @@ class FurtherSources(Group):
 
     @feature("resolve")
     def resolve(self) -> Cost:
-        port = f"{DEVICE} GigabitEthernet1/0/1"
+        port = f"'{DEVICE} / GigabitEthernet1/0/1'"
         choice = "--field mtu --use netbox --reason Measured --yes"
         output = self.installation.run(f"resolve {port} {choice} --output json")
         expect("the number of resolved fields", output.json["count"], 1)
