@@ -76,7 +76,7 @@ class Api(Group):
     @feature("API: the review of the large run")
     def review(self) -> Cost:
         output = self.server.send_once("GET", f"{self._run_path}/review")
-        expect("the number of creates", output.json["counts"]["create"], self.sources.first_count)
+        expect("the number of creates", output.json["totals"]["create"], self.sources.first_count)
         return output.cost
 
     @feature("API: verify")
