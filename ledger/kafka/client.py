@@ -129,12 +129,12 @@ async def open_consumer(
     client = get_client(consumer)
     forbid_topic_creation(client)
     screen_fetches(consumer, screen_batches)
-    consumer.subscribe([settings.commits_topic], listener=listener)
     try:
         async with call_brokers(settings, f"subscribe to '{settings.commits_topic}'"):
-            # While start() waits for a missing topic, it logs ten errors a second. This raises one at once.
+            # A subscriber to a missing topic logs ten errors a second while it waits. This raises one at once.
             await client.bootstrap()
             await fetch_topic_id(client, settings.commits_topic)
+            consumer.subscribe([settings.commits_topic], listener=listener)
             await consumer.start()
         yield consumer
     finally:
