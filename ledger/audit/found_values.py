@@ -166,13 +166,14 @@ async def read_current_found_values(
 
 async def _find_histories(search: _Search, node_ids: Collection[str]) -> dict[str, FoundHistory]:
     """Return the history of each node, with node ids as the values of links."""
-    replays = await _replay_objects(search, node_ids)
+    writes = await search.ledger.history.list_own_writes(search.binding_id, node_ids, search.at)
+    replays = await _replay_objects(search, node_ids, writes)
     deletions = await _find_deletions(search, replays)
     histories = {node_id: FoundHistory([], {}) for node_id in node_ids}
     for node_id, replay in replays.items():
         histories[node_id] = replace(replay.found, deletions=deletions.get(node_id, ()))
 
-    for node_id, other_end in await _find_at_other_ends(search, replays, node_ids):
+    for node_id, other_end in await _find_at_other_ends(search, replays, node_ids, writes):
         history = histories[node_id]
         history.changes.extend(other_end.changes)
         history.changes.sort(key=lambda found: found.position)
@@ -209,11 +210,12 @@ def _build_returned_deletion(version: OwnershipVersion, run: EndedRun) -> FoundD
     )
 
 
-async def _replay_objects(search: _Search, node_ids: Collection[str]) -> dict[str, _ObjectReplay]:
-    """Return the finished replay of each node that has ever had an ownership record, by node id."""
+async def _replay_objects(
+    search: _Search, node_ids: Collection[str], writes: Sequence[FieldWrite]
+) -> dict[str, _ObjectReplay]:
+    """Return the finished replay of each node that has ever had an ownership record, given the nodes' own writes."""
     ledger, binding_id, at = search.ledger, search.binding_id, search.at
     versions = await ledger.ownership.list_versions(binding_id, node_ids, at)
-    writes = await ledger.history.list_own_writes(binding_id, node_ids, at)
     is_branch = await ledger.ownership.read_base(binding_id, at) is not None
 
     ends = await read_link_ends(ledger, binding_id, {version.node_id: version.owned.kind for version in versions})
@@ -260,7 +262,7 @@ async def _list_link_changes(
     """Return the writes that have changed a relationship with a baseline from its other end."""
     fields: dict[str, set[str]] = defaultdict(set)
     for version in versions:
-        for name in _collect_peers(version.owned.get_baseline()):
+        for name in _collect_peers(version.baseline):
             fields[version.node_id].add(ends.get_present_name(version.owned.kind, name))
     nodes = await read_named_nodes(ledger, binding_id, fields.keys())
     writes = await list_reverse_writes(ledger, binding_id, ends, list(nodes.values()), fields, until=at)
@@ -372,8 +374,8 @@ class _ObjectReplay:
     # Attributes
 
     async def _find_attributes(self, version: OwnershipVersion, run: EndedRun) -> None:
-        before = self._previous.owned.get_baseline().values
-        after = version.owned.get_baseline().values
+        before = self._previous.baseline.values
+        after = version.baseline.values
         for name in sorted(before.keys() | after.keys()):
             value = after.get(name)
             if _is_same_value(value, before.get(name)):
@@ -411,8 +413,8 @@ class _ObjectReplay:
     # Links
 
     async def _find_links(self, version: OwnershipVersion, run: EndedRun) -> None:
-        baseline = version.owned.get_baseline()
-        previous_baseline = self._previous.owned.get_baseline()
+        baseline = version.baseline
+        previous_baseline = self._previous.baseline
         before, after = _collect_peers(previous_baseline), _collect_peers(baseline)
         for name in sorted(before.keys() | after.keys()):
             old_peers, peers = before.get(name, set()), after.get(name, set())
@@ -512,7 +514,7 @@ class _ObjectReplay:
 
 
 async def _find_at_other_ends(
-    search: _Search, replays: Mapping[str, _ObjectReplay], node_ids: Collection[str]
+    search: _Search, replays: Mapping[str, _ObjectReplay], node_ids: Collection[str], own_writes: Sequence[FieldWrite]
 ) -> list[tuple[str, FoundHistory]]:
     """Return what runs have found in each list that has its baseline on its peers, with the id of the list's node.
 
@@ -522,13 +524,14 @@ async def _find_at_other_ends(
     ledger, binding_id, at = search.ledger, search.binding_id, search.at
     nodes = await read_named_nodes(ledger, binding_id, set(node_ids))
     ends = await read_link_ends(ledger, binding_id, {node.key: node.kind for node in nodes.values()})
-    writes = await _list_link_writes(ledger, binding_id, ends, nodes, at)
+    writes = _group_link_writes(ends, nodes, own_writes)
     written_links = set(writes)
     binding_ids = [binding_id]
     base = await ledger.ownership.read_base(binding_id, at)
     if base is not None and base.binding_id is not None:
         binding_ids.append(base.binding_id)
-        written_links.update(await _list_link_writes(ledger, base.binding_id, ends, nodes, base.position or END_OF_LOG))
+        base_writes = await ledger.history.list_own_writes(base.binding_id, nodes.keys(), base.position or END_OF_LOG)
+        written_links.update(_group_link_writes(ends, nodes, base_writes))
 
     fields = _select_lists_without_baseline(ends, nodes, written_links, replays)
     if not fields:
@@ -536,7 +539,10 @@ async def _find_at_other_ends(
 
     peer_ids = await ledger.links.read_linking_nodes(binding_ids, fields.keys(), _list_peer_kinds(ends, nodes, fields))
     all_peer_ids: set[str] = set().union(*peer_ids.values())
-    peer_replays = await _replay_objects(search, all_peer_ids)
+    other_peer_ids = all_peer_ids - replays.keys()
+    peer_writes = await ledger.history.list_own_writes(binding_id, other_peer_ids, at)
+    peer_replays = await _replay_objects(search, other_peer_ids, peer_writes)
+    peer_replays |= {peer_id: replay for peer_id, replay in replays.items() if peer_id in all_peer_ids}
     found_links = _group_by_other_end(ends, nodes, fields, peer_replays.values())
 
     affected = {node_id: nodes[node_id] for node_id, _ in found_links}
@@ -561,13 +567,13 @@ async def _find_at_other_ends(
     return histories
 
 
-async def _list_link_writes(
-    ledger: Ledger, binding_id: int, ends: LinkEnds, nodes: Mapping[str, Node], at: int
+def _group_link_writes(
+    ends: LinkEnds, nodes: Mapping[str, Node], own_writes: Iterable[FieldWrite]
 ) -> dict[_End, list[FieldWrite]]:
     writes = defaultdict(list)
-    for write in await ledger.history.list_own_writes(binding_id, nodes.keys(), at):
-        if write.peer_ids is not None:
-            node = nodes[str(write.node_id)]
+    for write in own_writes:
+        node = nodes.get(str(write.node_id))
+        if node is not None and write.peer_ids is not None:
             writes[node.key, ends.get_present_name(node.kind, write.field)].append(write)
     return dict(writes)
 
@@ -581,7 +587,7 @@ def _select_lists_without_baseline(
         candidates.update((node.key, name) for name in ends.list_own_links(node.kind))
     for node_id, replay in replays.items():
         for version in replay.versions:
-            for name in version.owned.get_baseline().peers:
+            for name in version.baseline.peers:
                 candidates.discard((node_id, ends.get_present_name(version.owned.kind, name)))
 
     fields = defaultdict(set)
@@ -716,4 +722,6 @@ def _collect_peers(baseline: Baseline) -> dict[str, set[str]]:
 def _is_same_value(left: Any, right: Any) -> bool:
     if same_bytes(left, right) or (is_blank(left) and is_blank(right)):
         return True
+    if left is None or right is None or isinstance(left, str):  # Only numbers have several spellings.
+        return False
     return is_same_json(canonical_json_text(left), canonical_json_text(right))

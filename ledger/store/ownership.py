@@ -6,7 +6,9 @@ import asyncio
 import json
 import time
 from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
 from datetime import datetime
+from functools import cached_property
 from itertools import groupby
 from typing import Any, NamedTuple
 
@@ -16,6 +18,7 @@ from ledger.database.connections import Session, build_record
 from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
 from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
+from ledger.ownership.baseline import Baseline
 from ledger.ownership.choices import ChoiceVerdict
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.former_values import FormerNode, FormerValue, PlanSearch, RowName
@@ -93,13 +96,19 @@ class EndedRun(NamedTuple):
     is_mapping_changed: bool
 
 
-class OwnershipVersion(NamedTuple):
+@dataclass(frozen=True)
+class OwnershipVersion:
     """The claims, owners and baselines of a node from a position on, and the run that has set them, if any."""
 
     node_id: str
     position: int
     owned: ObjectOwnership
     run: EndedRun | None
+
+    @cached_property
+    def baseline(self) -> Baseline:
+        """The node's baselines in this version. Do not change them."""
+        return self.owned.get_baseline()
 
 
 class Release(NamedTuple):
