@@ -59,7 +59,8 @@ def find_resumption(starts: Sequence[RunStart], position: int) -> Signoff | None
 
 def list_resumptions(starts: Sequence[RunStart]) -> list[Signoff]:
     """Return the resumptions of a run, oldest first."""
-    return [resumption for resumption, _ in groupby(start.resumption for start in starts) if resumption]
+    resumptions = [start.resumption for start in starts if start.resumption]
+    return [resumption for resumption, _ in groupby(resumptions)]  # A continuation repeats its resumption.
 
 
 async def list_resumed_periods(ledger: Ledger, actor: str | None, reason_pattern: str | None) -> list[ResumedPeriod]:
