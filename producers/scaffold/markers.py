@@ -4,8 +4,8 @@ The ``na_values`` setting lists the markers for all columns. In some columns, th
 floor -1 or the status "unknown". To keep such a value, ``init`` lists it in the ``values`` setting of that column's
 mapping.
 
-``NA`` can be the name of any object, so a new mapping leaves it out of ``na_values``. A field that holds no names, such
-as a serial number, omits it with a transform if a row has it.
+``NA`` can be the name of any object, so a new mapping leaves it out of ``na_values``. A serial number, an asset tag and
+an MTU omit it with a transform. So does any other field that holds no names, if a row has it.
 
 ``init --update`` never adds ``na_values``, because the setting would also affect the fields that are already mapped. If
 the configuration has no ``na_values``, a new field gets a transform instead, such as ``{{ Notes | trim_text |
@@ -136,11 +136,16 @@ def _has_any(entry: DraftEntry, column: Column, texts: Sequence[str | int]) -> b
 
 
 def _has_unlisted_markers(entry: DraftEntry, column: Column, field: str) -> bool:
-    """Return whether a field needs a transform: an MTU always does, and any other if a row has such a marker."""
+    """Return whether a field needs a transform, because a row has a marker that ``na_values`` lack, or may get one.
+
+    An MTU, a serial number and an asset tag are the fields in which 0 is a marker. A marker that is typed there later
+    would replace the real value without a problem. An MTU needs the transform for 0, and the others for ``NA``.
+    """
     definition = entry.get_definition(field)
     unlisted = _list_unlisted_markers(column, definition)
     is_number = isinstance(definition, Attribute) and definition.traits.type is ValueType.NUMBER
-    return (is_number and 0 in unlisted) or _has_any(entry, column, unlisted)
+    expects_marker = 0 in unlisted and (is_number or _NA in unlisted)
+    return expects_marker or _has_any(entry, column, unlisted)
 
 
 def _omit_unknown(

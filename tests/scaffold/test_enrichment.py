@@ -272,4 +272,5 @@ def test_snmp_passwords_are_neither_mapped_nor_shown(trial: Trial) -> None:
 def test_serial_number_of_the_chassis_is_that_of_the_device(trial: Trial) -> None:
     add_inventory(trial.serve_schema(load_library()))
     init(trial, "poll.json", {"sw1": {"chassis_sn": "FOC1"}, "sw2": {"chassis_sn": "FOC2"}})
-    assert list_fields(trial) == {"name": "_key", "serial_number": "chassis_sn"}
+    assert list_fields(trial) == {"name": "_key", "serial_number": "infrahub_serial_number"}
+    assert "get('chassis_sn')" in trial.read()

@@ -53,7 +53,7 @@ def list_hosts(**columns: Any) -> list[dict[str, Any]]:
 def test_column_without_a_clear_fit_is_a_comment(trial: Trial, columns: dict[str, Any], comment: str) -> None:
     output = init(trial, "hosts.json", list_hosts(**columns))
 
-    assert list_fields(trial) == {"name": "hostname", "serial": "serial"}
+    assert list_fields(trial) == {"name": "hostname", "serial": "infrahub_serial"}
     assert f"#   {comment}\n" in trial.read()
     assert "apply-ledger init --update --config-file config.yml" in output
     assert not (trial.folder / "schema-extension.yml").exists()
@@ -104,7 +104,7 @@ def test_add_overrules_a_doubt_and_extends_the_schema_only_if_it_must(trial: Tri
 @pytest.mark.usefixtures("sandbox")
 def test_removed_field_returns_only_with_add(trial: Trial) -> None:
     init(trial, "hosts.json", list_hosts(description="a"))
-    line = "      - {name: serial, mapping: serial}\n"
+    line = "      - {name: serial, mapping: infrahub_serial}\n"
     (trial.folder / "config.yml").write_text(trial.read().replace(line, ""))
     assert "Nothing is new." in trial.run("init", "--update")
     assert "serial" not in list_fields(trial)
@@ -300,7 +300,8 @@ def test_cell_that_only_repeats_its_value_is_one_column(trial: Trial) -> None:
         rows.append({**cells, "description": {"value": "9f3c", "display_value": "Core"}})
     init(trial, "cmdb.json", {"result": rows})
 
-    assert list_fields(trial) == {"name": "hostname.value", "serial": "serial.value"}
+    assert list_fields(trial) == {"name": "hostname.value", "serial": "infrahub_serial"}
+    assert "get('serial.value')" in trial.read()
     assert "sesame" not in trial.read()
     assert "Nothing is new." in trial.run("init", "--update")
 

@@ -52,7 +52,7 @@ def test_placeholders_and_spaces_change_nothing(trial: Trial, sandbox: RunningSa
     serials = ["17.9", "17.10", "17.0", "F3", "F4", "F5"]
     init(trial, "devices.yaml", format_yaml(serials, mtu=1500))
     trial.run("sync", "--yes")
-    junk = ["N/A", "None", "Default string", "To Be Filled By O.E.M.", "'F4 '", "null"]
+    junk = ["NA", "None", "Default string", "To Be Filled By O.E.M.", "'F4 '", "null"]
     (trial.folder / "second/devices.yaml").write_text(format_yaml(junk, mtu=0))
     trial.run("sync", "--yes", "--allow-rowcount-drop")
     assert read_column(sandbox) == [*serials[:5], None]

@@ -72,7 +72,7 @@ def test_only_clear_fits_are_mapped(trial: Trial, existing: tuple[str, ...]) -> 
     ]
     init(trial, "devices.json", rows)
 
-    assert list_fields(trial) == {"name": "name", "serial": "serial"}
+    assert list_fields(trial) == {"name": "name", "serial": "infrahub_serial"}
     assert all(f"#   {column}" in trial.read() for column in (*shared, "cpu", "status"))
     assert_settled(trial)
 

@@ -40,7 +40,7 @@ def edit(trial: Trial, old: str, new: str) -> None:
 
 
 @pytest.mark.parametrize("load_schema", [load_example_schema, load_library])
-def test_ten_columns_give_at_most_80_lines_and_two_short_expressions(
+def test_ten_columns_give_at_most_80_lines_and_three_short_expressions(
     trial: Trial, load_schema: Callable[[], Any]
 ) -> None:
     trial.serve_schema(load_schema())
@@ -50,7 +50,7 @@ def test_ten_columns_give_at_most_80_lines_and_two_short_expressions(
     expressions = [line for line in lines if "expression:" in line]
     assert len(lines) <= 80
     assert max(map(len, lines)) <= 120
-    assert len(expressions) <= 2
+    assert len(expressions) <= 3
     assert all(line.endswith('}}"') for line in expressions)
     assert "mapping: [Site, Rack]" in trial.read()
     assert "__" not in trial.read()
@@ -114,6 +114,13 @@ def test_na_that_is_entered_later_is_a_name(trial: Trial) -> None:
     init(trial, "Name,Tenant,Serial\nsw1,EMEA,NA\n")
     write_sheet(trial, "Name,Tenant,Serial\nsw1,NA,NA\n")
     assert trial.list_creates("AcmeDevice") == {"sw1": {"tenant": "NA"}}
+
+
+def test_na_that_is_entered_later_is_no_serial(trial: Trial) -> None:
+    serve_tenants(trial)
+    init(trial, "Name,Serial\nsw1,F1\n")
+    write_sheet(trial, "Name,Serial\nsw1,F1\nsw2,NA\n")
+    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "F1"}, "sw2": {}}
 
 
 def test_na_in_a_column_of_vlan_numbers_links_to_nothing(trial: Trial) -> None:
