@@ -11,7 +11,7 @@ import os
 import subprocess
 import sys
 import tempfile
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from functools import partial
@@ -110,11 +110,12 @@ def run_command(
     environment: Mapping[str, str],
     *,
     executable: Path = THIS_EXECUTABLE,
+    expected: Container[int] = (0,),
 ) -> tuple[Cost, str]:
     """Run apply-ledger in a folder, and return its cost and its standard output.
 
     Raises:
-        RuntimeError: Its exit status was not zero.
+        RuntimeError: Its exit status was not among the ``expected`` ones.
     """
     command = [str(executable), *arguments]
     output, errors = folder / "output.txt", folder / "errors.txt"
@@ -122,7 +123,7 @@ def run_command(
         process = subprocess.Popen(command, cwd=folder, env=environment, stdout=stdout, stderr=stderr)
     _, status, usage = os.wait4(process.pid, 0)
     process.returncode = os.waitstatus_to_exitcode(status)
-    if process.returncode != 0:
+    if process.returncode not in expected:
         printed = output.read_text() + errors.read_text()
         raise RuntimeError(f"{' '.join(command)} ended with status {process.returncode}:\n{printed}")
     return Cost(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / _MAXRSS_PER_MIB), output.read_text()

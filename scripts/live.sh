@@ -6,6 +6,7 @@
 #   live.sh sources [ARGUMENTS]        sync a real NetBox and Nautobot
 #   live.sh bench [ARGUMENTS]          compare with infrahub-sync
 #   live.sh latency [ARGUMENTS]        time an edit from NetBox to Infrahub, side by side with another version
+#   live.sh delete-requests --data F   time the request for a delete, from a real NetBox into the sandbox
 #   live.sh start | stop               keep the local server running between commands
 set -eu
 cd "$(dirname "$0")/.."
@@ -79,6 +80,10 @@ latency)
     schema=() # The benchmark loads the schema library.
     with_server "$python" -m benchmarks.live.latency "$@"
     ;;
+delete-requests)
+    install_source netbox
+    "${isolated[@]}" "$python" -m benchmarks.live.delete_requests "$@"
+    ;;
 start)
     install_server
     "${server[@]}" start "$home" "${schema[@]}" --limit 1200
@@ -87,7 +92,7 @@ stop)
     "${server[@]}" stop "$home"
     ;;
 *)
-    sed -n '2,9s/^# \?//p' "$0" >&2
+    sed -n '2,10s/^# \?//p' "$0" >&2
     exit 64
     ;;
 esac

@@ -26,17 +26,15 @@ import httpx
 import psutil
 
 from benchmarks.destination import REQUEST_TIMEOUT, run_sandbox
+from benchmarks.generated_mapping import generate_mapping
 from benchmarks.installation import THIS_EXECUTABLE, Cost, build_environment, run_command
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from benchmarks.netbox_copy import NetBoxCopy, Recording
 from benchmarks.worker import Worker, run_worker, sum_descendant_seconds
 from producers.config.generated import EXTENSION_FILE
-from producers.config_loader import load_configuration, read_yaml_document
-from producers.scaffold.schema import apply_extension
-from tests.scaffold.conftest import load_library
+from producers.config_loader import load_configuration
 from tests.support.harness.real_writer import TOKEN
 from tests.support.servers.rest_source import serve_rows
-from tests.support.servers.sandbox import RunningSandbox
 
 _OURS, _THEIRS = "this version", "the baseline"
 
@@ -135,15 +133,9 @@ def _install(executable: Path, recording: Recording) -> Iterator[_Version]:
         folder = Path(name)
         folder.chmod(0o755)  # For root, PostgreSQL runs under another account.
         source_variables = {"NETBOX_URL": netbox.url, "NETBOX_TOKEN": netbox.token}
-        with RunningSandbox(load_library(), token=TOKEN) as library:
-            environment = build_environment(folder, library.url) | source_variables
-            run_command(["init", "--source", "netbox"], folder, environment, executable=executable)
-
-        # A sandbox cannot load an extension, so another one takes its place.
-        schema = folder / "schema.json"
-        schema.write_text(json.dumps(apply_extension(load_library(), read_yaml_document(folder / EXTENSION_FILE))))
+        schema = generate_mapping(folder, source_variables, executable)
         with run_sandbox(schema=schema) as url:
-            version = _Version(executable, folder, environment | {"INFRAHUB_ADDRESS": url}, netbox)
+            version = _Version(executable, folder, build_environment(folder, url) | source_variables, netbox)
             try:
                 version.run("migrate")  # Creating the database is no part of the first load.
                 yield version
