@@ -15,6 +15,10 @@ equal Infrahub, and a revert must undo the last run.
 A pass costs little more for 15 sites than for one. So each seed has 15 histories, which share their passes and
 decisions. If a check fails, the site is run alone, and every step that the failure does not need is left out.
 
+With an even seed, cables can be deleted without approval. Half of the seeds (2, 3, 6, 7 and so on) are about kept
+objects: the approver keeps something, and the source later removes its parent, its neighbour or one of its parts.
+Apart from the approval rules, the syncs have the default settings.
+
 * ``inventory`` has the rows of a site, and the edits that people make to them.
 * ``manual_edits`` has the edits that people make in Infrahub instead.
 * ``nodes`` has what Infrahub holds, in forms that can be compared with the rows.

@@ -3,6 +3,20 @@
 The checks know the rows of the sources, the reviews of requests, and what Infrahub had before and after a step. They
 know nothing about holds, needs or claims. If one fails, suspect the product first. If the product is right, add an
 ``Allowance`` with its reason. A run prints how often it has used each, so an exception cannot quietly become the rule.
+
+* Objects are deleted only after an approval, and an approved run writes only what its review showed.
+* An object that is not deleted stays intact.
+* A kept object, or a part of one, is never deleted without approval, even if the rules exempt its kind. An approved
+  request may delete it only if another change needs that, and if the review says who kept it.
+* A delete that leaves a request without being kept still needs the decision that it needed before.
+* If a sync is ``in_sync``, every object that has left the source but is still in Infrahub was kept by a rejection.
+* No value or link that a person entered disappears, unless she approves a request that showed the loss. No request is
+  about an edit that nobody made.
+* What a person adds stays as long as the row lacks it. ``drift`` lists it, and ``status`` counts it.
+* A large prune waits, even if its kind is exempt. The edit of a port arrives while the delete of its cable waits.
+* Once every request has been approved, Infrahub equals the sources, apart from those additions.
+
+``tests.support.kept_objects`` and ``tests.support.entered_values`` keep the records by which these checks judge.
 """
 
 from __future__ import annotations

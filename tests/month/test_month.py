@@ -1,4 +1,16 @@
-"""A month of ordinary events and accidents, checked against a model. ``tests.month`` describes the parts."""
+"""A month of ordinary events and accidents, checked against a model. ``tests.month`` describes the parts.
+
+Five scheduled sources go through 30 days. With an odd seed they all have the default handling of manual edits, and
+with an even seed they mix the policies. The accidents include crashes, outages of the database, reverts, renamed
+syncs, conflicts, and rows or columns that are missing for one pass.
+
+At the end, the simulation corrects the sources, and has them prune and overwrite manual edits. If a problem persists,
+the operator follows the advice in its message. Infrahub must then match the model. The copies that ``replay --state``
+and the change feed give must agree with Infrahub on every value that apply-ledger wrote last.
+
+A month has about 50 nodes, and runs one pass at a time. It does not cover documents, nested lists,
+``ownership release``, ``--only``, precedence, scopes or other hosts.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,9 @@
-"""Random edits of spreadsheets with a mapping from ``init`` and a filter. ``SHEET_SEEDS=1-300`` runs more of them."""
+"""Random edits of spreadsheets with a mapping from ``init`` and a filter. ``SHEET_SEEDS=1-300`` runs more of them.
+
+Each history makes four rounds of edits, and decides about the requests at random. The seed selects the filter, whether
+the sync prunes, and the approval rules. Each seed has a second history, in which the first removal is rejected and
+related objects are removed later. ``-k later_removals`` selects those.
+"""
 
 from __future__ import annotations
 

@@ -6,6 +6,9 @@ The random histories also check that each reason is true. A history runs a pass 
 what it knows about that pass as :class:`PassFacts`, and gives both to :func:`iter_false_verdicts`. Suppose that sw1 has
 left the sheet, and that the review of a waiting request lists its delete. The verdict ``APPROVAL`` is then possible.
 ``KEPT`` is false because nobody has kept sw1, and ``SKIPPED_ROW`` is false because no row is faulty.
+
+The facts come from the history's rows and decisions, from the reviews and from Infrahub, never from the planner. If you
+teach a history a new kind of edit, add its consequences to its facts. A pass that makes no plan has no verdicts.
 """
 
 from __future__ import annotations

@@ -7,7 +7,12 @@
 The first removes, decides, and takes one further step. The second explores half of the histories with two further
 steps, for 90 minutes at most. The third repeats a history, and shows the state after each pass.
 
-The search is breadth first, so the first history that breaks an invariant is a shortest one.
+The search is breadth first, so the first history that breaks an invariant is a shortest one. Each further step costs
+about ten times as much, from a minute for ``FURTHER=0`` to a few hours for ``FURTHER=2``. The states of two parts can
+overlap. ``RULES`` selects one of the ``variants``.
+
+Two states count as one if they agree in the sheets, Infrahub, the status, the requests, the rejections and the objects
+that are due. The ledger's claims are not compared. Manual edits and second sources are left to the random histories.
 """
 
 from __future__ import annotations
