@@ -36,94 +36,79 @@ plugins:
             show_signature_annotations: true
             show_source: false
 
-not_in_nav: /development/adr/0*.md
+not_in_nav: |
+  /development/adr/*.md
+  /development/generated/*.md
 
 nav:
   - Home: index.md
   - Start:
       - how-to/install.md
-      - Tutorials:
-          - tutorials/first-ten-minutes.md
-          - tutorials/from-netbox.md
-          - tutorials/from-spreadsheets.md
-          - tutorials/second-source.md
-          - tutorials/one-device.md
-          - tutorials/documents.md
-          - tutorials/python-api.md
-          - tutorials/source-plugin.md
+      - tutorials/first-ten-minutes.md
+      - concepts/design.md
+      - tutorials/from-netbox.md
+      - tutorials/from-spreadsheets.md
+      - tutorials/second-source.md
+      - tutorials/one-device.md
+      - tutorials/documents.md
       - how-to/migrate-from-infrahub-sync.md
-  - Everyday guides:
-      - how-to/troubleshooting.md
+  - Everyday work:
+      - how-to/everyday-jobs.md
+      - concepts/plans.md
+      - concepts/mapping.md
       - how-to/schedules.md
       - how-to/approvals.md
-      - how-to/dashboard.md
-      - how-to/conflicts-and-drift.md
+      - concepts/deletes.md
+      - concepts/renames.md
+      - concepts/several-sources.md
+      - how-to/manual-edits.md
       - how-to/revert.md
-      - how-to/audit.md
       - how-to/freeze.md
-      - how-to/only.md
-  - Guides for teams:
+      - how-to/dashboard.md
+      - how-to/troubleshooting.md
+  - Production:
+      - how-to/deployment.md
+      - how-to/access.md
+      - how-to/backup.md
+      - how-to/upgrading.md
+      - how-to/producers.md
       - how-to/proposed-changes.md
       - how-to/notifications.md
-      - how-to/ownership.md
-      - how-to/scopes.md
-      - how-to/producers.md
-      - how-to/sign-in.md
-  - Guides for production:
-      - how-to/deployment.md
-      - how-to/upgrading.md
-      - how-to/upgrading-old-versions.md
-      - how-to/backup.md
+      - concepts/kafka.md
+      - SECURITY.md
+  - Audit:
+      - how-to/history.md
+      - how-to/audit.md
+      - reference/guarantees.md
+  - Dashboards:
+      - reference/sql.md
+      - reference/metrics.md
       - how-to/change-feed.md
-  - In depth:
-      - Concepts:
-          - concepts/design.md
-          - concepts/plans.md
-          - concepts/mapping.md
-          - concepts/held-changes.md
-          - concepts/branches.md
-          - concepts/freshness.md
-          - concepts/incremental-reads.md
-          - concepts/lineage.md
-          - concepts/writer.md
-          - concepts/several-sources.md
-          - concepts/renames.md
-          - concepts/deletes.md
-          - concepts/ledger.md
-          - concepts/service.md
-          - concepts/kafka.md
-      - Reference:
-          - reference/guarantees.md
-          - reference/cli.md
-          - reference/naming.md
-          - reference/output.md
-          - reference/plan-format.md
-          - reference/exit-codes.md
-          - reference/errors.md
-          - reference/snapshots.md
-          - reference/settings.md
-          - reference/sources.md
-          - reference/init.md
-          - reference/documents.md
-          - reference/schema-support.md
-          - reference/python-api.md
-          - reference/api.md
-          - reference/chain.md
-          - reference/messages.md
-          - reference/metrics.md
-          - reference/permissions.md
-          - reference/roles.md
-          - reference/sql.md
-          - reference/resources.md
-          - reference/support.md
-          - reference/glossary.md
-          - SECURITY.md
-      - Development:
-          - CONTRIBUTING.md
-          - development/architecture.md
-          - development/glossary.md
-          - development/adr/README.md
-          - development/benchmarks.md
-          - development/live-infrahub.md
-          - development/generated/rules.md
-          - development/generated/classification.md
+      - reference/api.md
+  - Reference:
+      - reference/cli.md
+      - reference/settings.md
+      - reference/mapping.md
+      - reference/init.md
+      - reference/sources.md
+      - reference/documents.md
+      - reference/permissions.md
+      - reference/schema-support.md
+      - concepts/incremental-reads.md
+      - reference/output.md
+      - reference/errors.md
+      - reference/limits.md
+      - reference/support.md
+      - reference/glossary.md
+  - Extensions and formats:
+      - reference/python-api.md
+      - tutorials/source-plugin.md
+      - reference/plan-format.md
+      - reference/chain.md
+      - reference/messages.md
+  - Development:
+      - CONTRIBUTING.md
+      - development/architecture.md
+      - development/glossary.md
+      - development/benchmarks.md
+      - development/live-infrahub.md

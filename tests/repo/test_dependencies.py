@@ -92,6 +92,6 @@ def test_locked_versions_accept_every_python_that_we_declare(lock_file: str) -> 
 
 
 def test_readme_has_the_install_line_that_the_scheduled_workflow_runs() -> None:
-    (line,) = re.findall(r"`(uv tool install .*?)`", (ROOT / "README.md").read_text(encoding="utf-8"))
+    (line,) = re.findall(r"(?m)^(uv tool install .*?) +#", (ROOT / "README.md").read_text(encoding="utf-8"))
     for path in ("docs/how-to/install.md", ".github/workflows/scheduled.yml"):
         assert f" {line}\n" in (ROOT / path).read_text(encoding="utf-8")

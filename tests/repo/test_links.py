@@ -80,7 +80,7 @@ def test_each_step_of_the_tour_links_to_the_file_that_defines_its_function() -> 
 
 def test_every_page_is_in_the_menu_or_linked_from_an_index() -> None:
     menu = re.findall(r"(?m)^ +- (?:\w+: )?(\S+\.md)$", (ROOT / "mkdocs.yml").read_text(encoding="utf-8"))
-    indexes = (ROOT / "README.md", ROOT / "docs/development/adr/README.md")
+    indexes = (ROOT / "README.md", ROOT / "docs/CONTRIBUTING.md", ROOT / "docs/development/adr/README.md")
     linked = {
         (document.parent / target.partition("#")[0]).resolve()
         for document in indexes
