@@ -33,7 +33,7 @@ EXIT_CODE_DESCRIPTIONS: dict[ExitCode, str] = {
     ExitCode.STOPPED_MAYBE_WRITTEN: "stopped; the failing operation may have written to Infrahub. A sync also exits"
     " with this code if a failed write is still unresolved",
     ExitCode.STALE: "the plan is out of date, or differs from the plan that was reviewed",
-    ExitCode.APPROVAL_MISSING: "the plan is waiting for approval",
+    ExitCode.APPROVAL_MISSING: "the plan is waiting for approval or confirmation",
     ExitCode.BUSY: "temporary failure: another process holds the lease (an exclusive lock), the destination is "
     "frozen, a service is unreachable, or a timeout expired; try again",
     ExitCode.TAMPERED: "verification failed: the ledger was altered, is incomplete, or was restored from an older copy",

@@ -95,7 +95,7 @@ class CommandRefusedError(StoreError, RefusalError):
 
 
 class ApprovalMissingError(CommandRefusedError):
-    """The run is waiting for approval."""
+    """The run is waiting for approval or confirmation."""
 
     exit_code = ExitCode.APPROVAL_MISSING
 

@@ -78,7 +78,7 @@ class _Builder(NamedTuple):
 
 _BUILDERS = (
     _Builder("event ", event_to_dict, "Fields"),
-    _Builder("ndjson-header ", write_stream_header, "Command output and JSON"),
+    _Builder("ndjson-header ", write_stream_header, "Output formats"),
     _Builder("review ", document.build_review_document, "Deletes"),
     _Builder("review resources.", document._build_resource, "Deletes"),
     _Builder("review resources.cascade.", document._build_removed_object, "Deletes"),

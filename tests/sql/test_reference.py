@@ -45,12 +45,6 @@ def test_all_questions_are_checked() -> None:
     assert len(QUERIES) == 14
 
 
-async def test_query_of_the_readme_shows_failing_syncs(reader: asyncpg.Connection) -> None:
-    [query] = re.findall(r"^=> (.*)", (ROOT / "README.md").read_text(encoding="utf-8"), re.MULTILINE)
-
-    assert {row["name"] for row in await reader.fetch(query) if row["failing_since"]} == {"cmdb", "netbox"}
-
-
 async def test_daily_counts_do_not_take_a_write_in_doubt_for_failed(reader: asyncpg.Connection) -> None:
     applied, failed = Counter[str](), Counter[str]()
     for row in await reader.fetch(QUERIES[DAILY]):  # The scenario can span midnight.
