@@ -41,12 +41,12 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: pipx install "$PACKAGE"
-      - name: Show the plan in the job's summary, and fail if it would be refused
+      - name: Show the plan in the job's summary, and fail if it has a conflict or would be refused
         env:
           APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_PLAN_TOKEN }}
           INFRAHUB_SYNC_CACHE_DIR: ${{ runner.temp }}/runs
         run: |
-          plan=$(apply-ledger plan --document network --name network --output json)
+          plan=$(apply-ledger plan --document network --name network --on-conflict fail --output json)
           run=$(jq --raw-output .run <<< "$plan")
           held=$(jq --raw-output '.held.run // empty' <<< "$plan") # a second plan, if some changes are held
           for name in $run $held; do
@@ -70,13 +70,14 @@ jobs:
       - run: pipx install "$PACKAGE"
       # This plans again, because Infrahub and main may have changed since the review. Deletes wait for a decision.
       # If Infrahub refuses one write, --continue-on-error applies the others before the job fails.
+      # Without --on-conflict fail, the job would pass although a value that another source owns was not written.
       - name: Apply the merged document
         env:
           APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_APPLY_TOKEN }}
         run: |
           status=0
-          apply-ledger sync --document network --name network --yes --continue-on-error --wait-timeout 3600 \
-            --reason "$GITHUB_REPOSITORY@$(git rev-parse HEAD)" || status=$?
+          apply-ledger sync --document network --name network --yes --continue-on-error --on-conflict fail \
+            --wait-timeout 3600 --reason "$GITHUB_REPOSITORY@$(git rev-parse HEAD)" || status=$?
           if [ "$status" = 7 ]; then
             echo "::warning::Some changes wait for a decision at $APPLY_LEDGER_SERVER"
           else
