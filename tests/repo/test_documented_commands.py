@@ -98,7 +98,7 @@ def test_every_documented_command_is_valid() -> None:
     assert sum(len(list(find_commands(text))) for text in texts.values()) > 200
 
 
-@pytest.mark.parametrize("path", ["docs/how-to/schedules.md", "examples/ci/github-workflow.yml"])
+@pytest.mark.parametrize("path", ["docs/how-to/producers.md", "examples/ci/github-workflow.yml"])
 def test_unattended_syncs_in_examples_continue_on_error(path: str) -> None:
     commands = find_commands((ROOT / path).read_text(encoding="utf-8"))
     unattended = [arguments for arguments in commands if arguments[0] == "sync" and "--yes" in arguments]
