@@ -133,7 +133,7 @@ services:
       KAFKA_LOG_DIRS: /var/lib/kafka/data
       KAFKA_AUTO_CREATE_TOPICS_ENABLE: "false"
       KAFKA_OFFSETS_RETENTION_MINUTES: "43200" # matches the commit topic's retention
-      # One broker, so one replica. For three, see docs/how-to/deployment.md.
+      # One broker, so one replica. For three, see docs/concepts/kafka.md.
       KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR: "1"
       KAFKA_TRANSACTION_STATE_LOG_MIN_ISR: "1"
