@@ -1,4 +1,4 @@
-"""The example in docs/concepts/mapping.md produces the documented plan."""
+"""The example in the mapping guide produces the documented plan, and the mapping reference is complete."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import operations, plan
 
-PAGE = ROOT / "docs/concepts/mapping.md"
-TEXT = PAGE.read_text(encoding="utf-8")
+GUIDE = (ROOT / "docs/concepts/mapping.md").read_text(encoding="utf-8")
+REFERENCE = (ROOT / "docs/reference/mapping.md").read_text(encoding="utf-8")
 
 
 def _write_example(folder: Path) -> dict[str, Any]:
     """Write the example's files to a folder and return its configuration."""
     (folder / "data").mkdir()
-    for name, lines in re.findall(r'^```json title="(\w+)\.jsonl"\n(.*?)^```$', TEXT, re.MULTILINE | re.DOTALL):
+    for name, lines in re.findall(r'^```json title="(\w+)\.jsonl"\n(.*?)^```$', GUIDE, re.MULTILINE | re.DOTALL):
         (folder / "data" / f"{name}.jsonl").write_text(lines, encoding="utf-8")
-    (configuration,) = re.findall(r"^```yaml\n(.*?)^```$", TEXT, re.MULTILINE | re.DOTALL)
+    (configuration,) = re.findall(r"^```yaml\n(.*?)^```$", GUIDE, re.MULTILINE | re.DOTALL)
     document: dict[str, Any] = yaml.safe_load(configuration)
     document["destination"]["settings"] = {"url": "http://infrahub.example:8000"}
     (folder / "sync.yml").write_text(yaml.safe_dump(document, sort_keys=False), encoding="utf-8")
@@ -58,7 +58,7 @@ async def test_example_produces_documented_plan(tmp_path: Path) -> None:
 
 async def test_static_peer_needs_no_mapping_entry(tmp_path: Path) -> None:
     document = _write_example(tmp_path)
-    (field,) = re.findall(r"`(\{name: tenant, static[^`]*)`", TEXT)
+    (field,) = re.findall(r"`(\{name: tenant, static[^`]*)`", GUIDE)
     document["schema_mapping"] = [item for item in document["schema_mapping"] if item["name"] != "OrganizationTenant"]
     document["schema_mapping"][1]["fields"][-1] = yaml.safe_load(field)
     (tmp_path / "sync.yml").write_text(yaml.safe_dump(document, sort_keys=False), encoding="utf-8")
@@ -69,7 +69,7 @@ async def test_static_peer_needs_no_mapping_entry(tmp_path: Path) -> None:
 
 
 def test_all_filter_operations_are_documented() -> None:
-    table = TEXT[TEXT.index("| Operation |") : TEXT.index("Rows that no entry selects")]
+    table = REFERENCE[REFERENCE.index("| Operation |") : REFERENCE.index("Rows that no entry selects")]
     documented = {name for row in table.splitlines()[2:] for name in re.findall(r"`([^`]+)`", row.split(" | ")[0])}
     assert documented == set(get_args(FilterOperation))
 
@@ -79,5 +79,5 @@ def test_all_filter_operations_are_documented() -> None:
     [("At the top of the file", SyncConfiguration), ("In an entry", EntryTable), ("In a field", FieldTable)],
 )
 def test_all_keys_are_documented(heading: str, model: type[ConfigTable]) -> None:
-    section = TEXT.partition(f"### {heading}\n")[2].partition("\n#")[0]
+    section = REFERENCE.partition(f"### {heading}\n")[2].partition("\n#")[0]
     assert set(re.findall(r"^\| `(\w+)` \|", section, re.MULTILINE)) == set(model.model_fields)
