@@ -7,6 +7,9 @@ mapping.
 ``NA`` can be the name of any object, so a new mapping leaves it out of ``na_values``. A serial number, an asset tag and
 an MTU omit it with a transform. So does any other field that holds no names, if a row has it.
 
+If the user adds ``NA`` to ``na_values``, ``init --update`` keeps it there. It exempts only a newly mapped column of
+names that already contains ``NA``.
+
 ``init --update`` never adds ``na_values``, because the setting would also affect the fields that are already mapped. If
 the configuration has no ``na_values``, a new field gets a transform instead, such as ``{{ Notes | trim_text |
 omit_unknown }}``.

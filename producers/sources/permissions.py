@@ -12,6 +12,9 @@ a constraint.
 
 This module considers the permissions of all users, not just the token's user. At worst, another user's constraint
 causes an unnecessary count request.
+
+Every type counts as constrained if the list of permissions is unreadable or may be incomplete. It may be incomplete if
+access to the list has a constraint itself, or if NetBox has more than 1,000 permissions.
 """
 
 from __future__ import annotations

@@ -3,6 +3,10 @@
 The *surroundings* of some deletes are the removed objects, the objects linked to them, and whatever those belong to.
 For a cable, these are the cable, its ports, their devices, and the racks and sites of the devices. They decide whether
 the cable is deleted on its own, waits for its switch, or stays.
+
+Both systems are read in full instead if there are more than ``MAX_SURROUNDINGS`` such objects, or if their rows cannot
+be fetched by id, as with ``for_each``, ``id_column`` or ``track_renames: false``. If the source was read in full
+anyway, as a file is, only the objects in Infrahub are checked.
 """
 
 from __future__ import annotations

@@ -3,9 +3,12 @@
 Suppose that switch sw1 has been synced, and now gets the tag ``no-sync``, which a filter excludes. Its port eth0 is
 excluded too. However, the row of cable c1 still lists that port.
 
-* If deletes are turned on, the plan deletes sw1 and eth0. These deletes wait for approval, because both objects still
-  exist in the source. The cable is planned without the port, exactly as if the port had been deleted from the source.
+* If deletes are turned on, the plan deletes sw1 and eth0. These deletes wait for a person, because other rows depend on
+  the excluded row or link to it. The cable is planned without the port, as if the port had left the source.
 * If the port stays in Infrahub, its existing link to the cable stays too. The plan creates no new link to the port.
+
+A sheet of devices often supplies the device types too, with the filter ``vendor has_value``. If sw1 gets a new model
+while its vendor is blank, that filter excludes the new type. sw1 then keeps its type, and the link is left alone.
 """
 
 from __future__ import annotations
