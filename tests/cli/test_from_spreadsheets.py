@@ -2,23 +2,17 @@
 
 from __future__ import annotations
 
-import json
 import re
 import shlex
 import shutil
 import subprocess
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
-import yaml
 
-from producers.scaffold.schema import apply_extension
 from scripts.paths import ROOT
-from scripts.servers.sandbox.server import add_schema_ids
-from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine
-from tests.support.harness.tutorials import check_output, list_blocks, list_commands
-from tests.support.servers.sandbox import RunningSandbox
+from tests.support.harness.cli import CommandLine
+from tests.support.harness.tutorials import SANDBOX_EXTENSION, check_output, list_blocks, list_commands, start_sandbox
 
 pytestmark = pytest.mark.slow
 
@@ -34,7 +28,7 @@ def follow_tutorial(cli: CommandLine) -> list[str]:
     outputs = []
     sheets = [path.read_text() for path in (cli.folder / "inventory").iterdir()]
     waiting_run = ""
-    for language, text in list_blocks("from-spreadsheets.md"):
+    for language, text in list_blocks("tutorials/from-spreadsheets.md"):
         if language == "csv":
             assert any(sheet.startswith(text) for sheet in sheets), text
         for command, shown in list_commands(text):
@@ -64,16 +58,13 @@ def check_found_cable_end(cli: CommandLine) -> None:
 
 
 def test_tutorial_prints_what_it_shows_without_internal_terms(cli: CommandLine, private_cli_database: Path) -> None:
-    extension = _EXAMPLE / "cable-labels.yml"
-    assert f"--extension {extension.relative_to(ROOT)}" in (ROOT / "Makefile").read_text()
-    schema = apply_extension(json.loads(SCHEMA.read_bytes()), yaml.safe_load(extension.read_text()))
+    assert f"--extension {SANDBOX_EXTENSION.relative_to(ROOT)}" in (ROOT / "Makefile").read_text()
     shutil.copytree(_EXAMPLE, cli.folder, dirs_exist_ok=True)
 
-    with RunningSandbox(add_schema_ids(schema), token=TOKEN) as sandbox:
-        cli = replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database)
+    with start_sandbox(cli, private_cli_database) as cli:
         outputs = follow_tutorial(cli)
-        assert sandbox.store.count("DcimDevice") == 3
-        assert sandbox.store.count("DcimCable") == 2
+        assert cli.sandbox.store.count("DcimDevice") == 3
+        assert cli.sandbox.store.count("DcimCable") == 2
         for command in ("status", "history", "history dist01", "history sw02", "sync -h", "status -h", "history -h"):
             outputs.append(cli.expect(0, *command.split()))
         check_found_cable_end(cli)

@@ -151,7 +151,7 @@ def test_documented_restore_of_a_snapshot_leaves_no_rival_source(cli: CommandLin
     nodes = cli.sandbox.store.branches[cli.branch].nodes
     cli.sandbox.store.delete(next(key for key, node in nodes.items() if node.values["name"] == "a"), branch=cli.branch)
 
-    page = (ROOT / "docs/reference/snapshots.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/documents.md").read_text(encoding="utf-8")
     for command in re.findall(r"(?m)^    apply-ledger (.* restore)$", page):
         cli.expect(0, *command.split(), "--branch", cli.branch, "--url", cli.sandbox.url, "--yes")
     cli.source(*make_tags("abcd", "new"))

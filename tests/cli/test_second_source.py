@@ -42,7 +42,7 @@ def check_commands(cli: CommandLine, transcript: str) -> None:
 def test_tutorial_prints_what_it_shows(newcomer: CommandLine) -> None:
     folder = newcomer.folder
     shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
-    for language, text in list_blocks("second-source.md"):
+    for language, text in list_blocks("tutorials/second-source.md"):
         if language == "console":
             check_commands(newcomer, text)
         elif language == "toml":
@@ -55,7 +55,7 @@ def test_tutorial_prints_what_it_shows(newcomer: CommandLine) -> None:
 def test_each_step_of_one_device_records_the_events_that_its_tutorial_shows(newcomer: CommandLine) -> None:
     folder = newcomer.folder
     shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
-    settings, *transcripts = [text for _, text in list_blocks("one-device.md")]
+    settings, *transcripts = [text for _, text in list_blocks("tutorials/one-device.md")]
     (folder / "apply-ledger.toml").write_text(settings.replace("http://127.0.0.1:8000", newcomer.sandbox.url))
 
     token = waiting_run = ""
