@@ -10,7 +10,6 @@ import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, nullcontext
 from functools import partial
-from typing import Any
 
 import structlog
 from fastapi import Depends, FastAPI, Request
@@ -128,24 +127,9 @@ async def _open_sign_in(
         yield SignIn(OidcClient(settings.oidc, settings.oidc_client_secret, settings.dashboard_url), ledger.tokens)
 
 
-class _WebApplication(FastAPI):
-    def openapi(self) -> dict[str, Any]:
-        """Return the OpenAPI document, in which a parameter is deprecated if its schema is.
-
-        FastAPI does that only for ``Field(deprecated=True)``, which would warn whenever a route reads the parameter.
-        """
-        document = super().openapi()
-        for operations in document["paths"].values():
-            for operation in operations.values():
-                for parameter in operation.get("parameters", []):
-                    if parameter["schema"].get("deprecated"):
-                        parameter["deprecated"] = True
-        return document
-
-
 def create_app(settings: ApiSettings, tokens: TokenQueries | None, sign_in: SignIn | None = None) -> FastAPI:
     """Create the application, which needs ``state.service`` to serve requests. Without ``tokens``, it is local."""
-    app = _WebApplication(
+    app = FastAPI(
         title="apply-ledger",
         version=VERSION,
         summary="Read the ledger of applied changes, and commit, resume or stop runs.",

@@ -1,4 +1,4 @@
-"""Snapshot of the names that ``docs/reference/support.md`` promises to keep, one on each line::
+"""Snapshot of the names that ``docs/reference/support.md`` calls stable, one on each line::
 
     column ledger.run.actor
     command sync --prune
@@ -8,7 +8,8 @@
     source csv delimiter
 
 ``make docs`` adds new names to the snapshot, but never removes one. A test fails if a name in the snapshot no longer
-exists. To remove an interface in a major version, delete its line by hand.
+exists, so that no interface disappears by accident. Remove one only if users gain from that: give the changelog an
+upgrade step, and delete its line by hand.
 """
 
 from __future__ import annotations

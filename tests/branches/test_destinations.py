@@ -65,4 +65,4 @@ def test_worker_serves_a_covered_branch_until_it_is_merged(
         sandbox.store.merge_branch("work")
 
         worker.wait_until(lambda: worker.read_metric("head_position", **labels) is None)
-    assert sandbox.url not in json.dumps(cli.read(0, "syncs"))
+    assert sandbox.url not in json.dumps(cli.read(0, "status"))

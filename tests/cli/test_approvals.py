@@ -39,7 +39,7 @@ def waiting(cli: CommandLine) -> str:
 def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str, approver: dict[str, str]) -> None:
     again = cli.sync(*PRUNE, code=7)
     assert (again["outcome"], again["run"]["run_id"]) == ("duplicate", waiting)
-    assert f"apply-ledger show {waiting}" in cli.expect(0, "syncs")
+    assert f"apply-ledger show {waiting}" in cli.expect(0, "status")
     assert f"apply-ledger approve tags/{waiting}" in cli.expect(0, "show", waiting)
 
     approve = ("approve", waiting, "--reason", "CHG-1")

@@ -53,7 +53,7 @@ async def test_external_server_is_migrated_and_used(cli: CommandLine) -> None:
     assert PASSWORD not in "".join(printed)
 
 
-@pytest.mark.parametrize("command", ["runs", "verify", "syncs"])
+@pytest.mark.parametrize("command", ["runs", "verify", "status"])
 def test_mistyped_folder_does_not_pass_as_an_empty_ledger(cli: CommandLine, command: str) -> None:
     mistyped = cli.folder / "mistyped"
     assert f"There is no ledger in {mistyped}" in cli.expect(1, command, APPLY_LEDGER_DATA_DIR=str(mistyped))

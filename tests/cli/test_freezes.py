@@ -78,7 +78,7 @@ def test_source_is_not_in_sync_until_its_refused_change_has_arrived(own: Command
         return SYNC if command == "sync" else ("apply", *reviewed(own.plan()))
 
     def read_state() -> str:
-        return str(own.read(0, "syncs", "git" if command == "sync --document" else "tags")["state"])
+        return str(own.read(0, "status", "git" if command == "sync --document" else "tags")["state"])
 
     own.expect(0, *prepare("a"))
     own.expect(0, "freeze", "--reason", "Weekend")

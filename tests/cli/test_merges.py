@@ -367,7 +367,7 @@ def test_mistyped_branch_is_named_and_leaves_no_status(
     (cli.folder / "document.json").write_text("{}")
 
     assert "Branch weke1 (did you mean week1?) does not exist" in cli.expect(1, *command, "--branch", "weke1")
-    assert "weke1" not in cli.expect(0, "syncs")
+    assert "weke1" not in cli.expect(0, "status")
 
 
 def test_verify_prints_one_result_for_a_server_and_its_branches(cli: CommandLine, store: SandboxStore) -> None:

@@ -10,7 +10,7 @@ from tests.support.harness.cli import CONFIGURATION, PLAN, SYNC, CommandLine, ma
 
 
 def read_status(cli: CommandLine) -> Any:
-    (status,) = (item for item in cli.read(0, "syncs") if item["branch"] == cli.branch)
+    (status,) = (item for item in cli.read(0, "status") if item["branch"] == cli.branch)
     return status
 
 

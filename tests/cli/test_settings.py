@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import json
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -186,21 +187,6 @@ def test_unknown_key_suggests_close_match(tmp_path: Path, text: str, message: st
     assert "canary-value" not in str(caught.value)
 
 
-@pytest.mark.parametrize("is_in_file", [True, False], ids=["key", "variable"])
-def test_artifact_store_is_refused_with_what_replaces_it(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_in_file: bool
-) -> None:
-    path = tmp_path / "apply-ledger.toml"
-    if is_in_file:
-        path.write_text('artifact_store = "s3://canary-value"', encoding="utf-8")
-    else:
-        path.touch()
-        monkeypatch.setenv("APPLY_LEDGER_ARTIFACT_STORE", "s3://canary-value")
-    with pytest.raises(ConfigurationError, match="every commit uploads its plan") as caught:
-        load_settings(config=path)
-    assert "canary-value" not in str(caught.value)
-
-
 ENTRY = '[[sync]]\nname = "a"\ndocument = "a.yml"\nschedule = "0 2 * * *"\n'
 
 
@@ -213,8 +199,6 @@ ENTRY = '[[sync]]\nname = "a"\ndocument = "a.yml"\nschedule = "0 2 * * *"\n'
         (ENTRY.replace("[[sync]]", "[sync]"), "double brackets"),
         (ENTRY + 'config_file = "b.yml"', "either config_file or document"),
         (ENTRY + "delete_needs_approval = false", "deletes_need_approval"),
-        (ENTRY + "approve_deletes = true\ndeletes_need_approval = true", "remove approve_deletes"),
-        (ENTRY + 'approve_deletes = "sometimes"', "approve_deletes: Input should be a valid boolean"),
         (ENTRY + 'timezone = "Mars/Base"', "invalid timezone"),
         (ENTRY.replace('name = "a"', ""), "a document needs a name"),
         (ENTRY * 2, "used twice"),
@@ -226,13 +210,22 @@ def test_invalid_entry_is_explained(tmp_path: Path, text: str, message: str) -> 
         load_settings(config=path)
 
 
-@pytest.mark.parametrize("value", [True, False])
-@pytest.mark.parametrize(("key", "warnings"), [("deletes_need_approval", 0), ("approve_deletes", 1)])
-def test_deprecated_key_keeps_its_meaning(tmp_path: Path, key: str, warnings: int, value: bool) -> None:
-    (path := tmp_path / "settings.toml").write_text(f"{ENTRY}{key} = {str(value).lower()}")
-    settings = load_settings(config=path)
-    assert settings.sync[0].deletes_need_approval is value
-    assert len(settings.list_deprecations()) == warnings
+@pytest.mark.parametrize(
+    "lines",
+    ["approve_deletes = true", "approve_deletes = false", "approve_deletes = true\ndeletes_need_approval = false"],
+)
+def test_approve_deletes_in_a_file_is_an_unknown_key(tmp_path: Path, lines: str) -> None:
+    """Events use this name, so somebody may write it. Ignoring it could let deletes through without approval."""
+    (path := tmp_path / "settings.toml").write_text(ENTRY + lines)
+    with pytest.raises(ConfigurationError, match=r"sync\.0\.approve_deletes: unknown key"):
+        load_settings(config=path)
+
+
+def test_approve_deletes_in_the_environment_is_an_unknown_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    entry = {"name": "a", "document": "a.yml", "schedule": "@daily", "approve_deletes": False}
+    monkeypatch.setenv("APPLY_LEDGER_SYNC", json.dumps([entry]))
+    with pytest.raises(ConfigurationError, match=r"sync\.0\.approve_deletes: unknown key"):
+        _load_settings(tmp_path)
 
 
 def test_entry_uses_its_time_zone_and_folder(tmp_path: Path) -> None:

@@ -56,13 +56,6 @@ def test_help_lists_every_command_and_each_has_help_that_fits(offline: CommandLi
     assert offline.expect(0, "--version").startswith("apply-ledger ")
 
 
-def test_deprecated_setting_is_reported_once_on_stderr(offline: CommandLine) -> None:
-    offline.declare("[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "approve_deletes = false")
-    result = offline.run("down")
-    assert (result.returncode, result.stdout) == (0, "")
-    assert result.stderr.count("warning: The setting approve_deletes of sync 'tags' is deprecated.") == 1
-
-
 def test_help_of_each_command_has_the_short_options_and_no_python_type() -> None:
     python_type = re.compile(r"<(?:str|int|float|bool|path|file|dir|directory|list|datetime)\b.*", re.IGNORECASE)
     types_by_command = {}

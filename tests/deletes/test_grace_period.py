@@ -385,7 +385,7 @@ async def test_lists_have_a_line_for_each_date_and_kind(net: Network, private_ds
     assert "Due 7 d after this plan is applied" in net.cli.expect(0, *command)
     plan = await net.app.plan(net.write(""), PRUNE)
     due_at = read_dates(plan)["d1"]
-    for arguments in (("show", plan.run), ("syncs", "net"), command):
+    for arguments in (("show", plan.run), ("status", "net"), command):
         output = " ".join(net.cli.expect(0, *arguments).split())
         assert f"Due at {due_at} * 1 LabDevice: d1 * 4 LabPort: p1, p2, p3, …" in output
         assert "p4" not in output

@@ -167,7 +167,7 @@ class Soak:
                 found += [(node.read("name"), node.read("note"))] * node.copies
         if sorted(found) != sorted(wanted):
             return False
-        return all(status["state"] == "in_sync" for status in self._cli.read(0, "syncs"))
+        return all(status["state"] == "in_sync" for status in self._cli.read(0, "status"))
 
     def _count_passes(self) -> int:
         return self._log.read_text().count("pass ended")
@@ -183,7 +183,7 @@ class Soak:
         deadline = time.monotonic() + WAIT_SECONDS
         while not condition():
             assert all(worker.poll() is None for worker in self._workers), "A worker has exited by itself."
-            assert time.monotonic() < deadline, f"Waited in vain for {subject}:\n{self._cli.expect(0, 'syncs')}"
+            assert time.monotonic() < deadline, f"Waited in vain for {subject}:\n{self._cli.expect(0, 'status')}"
             time.sleep(2)
 
 

@@ -246,7 +246,7 @@ def test_freeze_outlasts_its_writer_and_refuses_every_kind_of_commit(
         # The first worker is alone until its run is under way, so that it is known to be the writer.
         writer = processes.enter_context(cli.start("work", stderr=subprocess.DEVNULL))
         processes.callback(writer.kill)
-        wait_until(lambda: cli.read(0, "syncs", "tags")["served"] and bool(list_events("policy.changed")))
+        wait_until(lambda: cli.read(0, "status", "tags")["served"] and bool(list_events("policy.changed")))
         pruning.sync()
         pruning.source(*({"name": f"pruning-{number}"} for number in range(4)), name="pruning")
         request = pruning.sync("--prune", code=7)["held_run"]["run_id"]
@@ -273,7 +273,7 @@ def test_freeze_outlasts_its_writer_and_refuses_every_kind_of_commit(
         wait_until(lambda: restarted.read_metric("open_commands", branch=cli.branch) == 1)
         wait_until(lambda: bool(list_events("write.observed")))
         assert restarted.read_metric("frozen", branch=cli.branch) == 1
-        assert cli.read(0, "syncs", "tags")["last_check"] is None
+        assert cli.read(0, "status", "tags")["last_check"] is None
         assert cli.mutations() == 5 + 100
 
         queued = by_token.read(0, "unfreeze", "--reason", "INC-2041 is closed")["queued_runs"]

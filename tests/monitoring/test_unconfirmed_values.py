@@ -25,7 +25,7 @@ async def test_value_is_listed_and_counted_until_a_blank_clears_it(
     sync(description="stale")
     sync()
 
-    status = cli.read(0, "syncs", "tags")
+    status = cli.read(0, "status", "tags")
     assert (status["state"], status["unconfirmed_values"]) == ("in_sync", 1)
     assert "tags: 1 unconfirmed value" in cli.expect(0, "status")
     assert await read_metric(site, "sync_unconfirmed_values", by="sync") == {"tags": 1}

@@ -218,6 +218,6 @@ def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     ports = [node.values for node in nodes.values() if node.kind.name == "InterfacePhysical"]
     assert [port["name"] for port in ports if port["description"] == "old"] == ["e3"]
     assert "`apply-ledger status ports`" in cli.expect(0, "status")
-    shown = cli.expect(0, "syncs", "ports")
+    shown = cli.expect(0, "status", "ports")
     assert "problem since 20" in shown
     assert "e3" in shown

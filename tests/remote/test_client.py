@@ -1,4 +1,4 @@
-"""What a client makes of an older server, of a server's faults, and of the plans that it is sent."""
+"""What a client makes of a foreign server, of a server's faults, and of the plans that it is sent."""
 
 from __future__ import annotations
 
@@ -21,24 +21,17 @@ from producers.planner.result import Plan
 
 
 def connect(monkeypatch: pytest.MonkeyPatch, response: httpx.Response) -> ApiClient:
-    """Return the client of a server of version 0.3.0 that always gives this response."""
-
-    def respond(request: httpx.Request) -> httpx.Response:
-        if request.url.path == "/api/v1/openapi.json":
-            return httpx.Response(200, json={"info": {"title": "apply-ledger", "version": "0.3.0"}})
-        return response
-
-    monkeypatch.setattr(Route, "build_client_options", lambda *_: {"transport": httpx.MockTransport(respond)})
+    """Return the client of a server that always gives this response."""
+    transport = httpx.MockTransport(lambda _: response)
+    monkeypatch.setattr(Route, "build_client_options", lambda *_: {"transport": transport})
     return ApiClient(Context(Settings(server="https://ledger.example.com")))
 
 
 @pytest.mark.parametrize("status", [200, 404, 422])
-async def test_server_that_sends_no_version_is_asked_for_it(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
+async def test_server_that_sends_no_version_is_not_trusted(monkeypatch: pytest.MonkeyPatch, status: int) -> None:
     client = connect(monkeypatch, httpx.Response(status, json=[]))
     for request in (client.get("bindings", list[object], run="r"), client.call("producer/state", object)):
-        with pytest.raises(
-            ConfigurationError, match=f"{VERSION}, which is not compatible with the server's version 0.3.0"
-        ):
+        with pytest.raises(ConfigurationError, match=f"APPLY_LEDGER_SERVER is the URL of apply-ledger {VERSION}"):
             await request
 
 

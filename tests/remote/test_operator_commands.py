@@ -148,8 +148,8 @@ def team(service: Service, tmp_path_factory: pytest.TempPathFactory) -> RemoteTe
     ("command", "code", "text"),
     [
         ("status", 0, "waits for a decision"),
-        ("syncs second -o json", 0, "failing"),
-        ("syncs secnod", 1, "Try 'second'"),
+        ("status second -o json", 0, "failing"),
+        ("status secnod", 1, "Try 'second'"),
         ("syncs pause first", 1, "not scheduled"),
         ("syncs trigger ../runs/a/b", 1, "There is no sync"),
         ("runs --limit 3 -o json", 0, "showing 3 of"),
@@ -301,8 +301,8 @@ def test_client_of_another_version_is_told_both_versions(
         assert f"99.0.0, which is not compatible with the server's version {VERSION}" in team.cli.expect(1, *command)
 
     headers = {"Authorization": f"Bearer {service.tokens[Role.OPERATOR]}"}
-    old = httpx.post(f"{service.url}/api/v1/producer/state", json={}, headers=headers, trust_env=False)
-    assert f"0.4.0 or older, which is not compatible with the server's version {VERSION}" in old.json()["message"]
+    reply = httpx.post(f"{service.url}/api/v1/producer/state", json={}, headers=headers, trust_env=False)
+    assert f"unknown version, which is not compatible with the server's version {VERSION}" in reply.json()["message"]
 
 
 @pytest.mark.parametrize("command", ["sync", "commit"])
@@ -315,7 +315,7 @@ def test_source_is_not_in_sync_after_a_freeze_has_refused_it(service: Service, t
     cli.expect(0, "freeze", *window)
     cli.expect(8, *(SYNC if command == "sync" else ("commit", *reviewed(cli.plan()))))
     cli.expect(0, "unfreeze", *window)
-    assert cli.read(0, "syncs", cli.branch)["state"] == "pending"
+    assert cli.read(0, "status", cli.branch)["state"] == "pending"
 
 
 def test_doctor_warns_a_team_whose_token_expires_soon(service: Service, team: RemoteTeam) -> None:

@@ -92,7 +92,7 @@ def test_server_learns_of_unmapped_columns(remote: CommandLine) -> None:
     sheet.write_text("name,description\na,new\n")
     remote.sync()
     columns = [{"table": "tags", "name": "description", "cause": "filled"}]
-    assert remote.read(0, "syncs", "sheet")["unmapped"] == {"config_file": "config.yml", "columns": columns}
+    assert remote.read(0, "status", "sheet")["unmapped"] == {"config_file": "config.yml", "columns": columns}
 
 
 def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) -> None:
@@ -304,7 +304,7 @@ def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine
     run = remote.sync("--continue-on-error", "--actor", "somebody else")["run"]
     assert (run["commit"]["actor"], run["commit"]["proof"]) == ("the operator", "token")
     assert remote.run("runs", "show", run["run_id"]).stdout == service.host.run("runs", "show", run["run_id"]).stdout
-    [status] = [status for status in service.host.read(0, "syncs") if status["source"] == "faulty"]
+    [status] = [status for status in service.host.read(0, "status") if status["source"] == "faulty"]
     assert len(status["problems"]) == 1
     assert {path.name for path in (service.host.folder / "runs").iterdir()} == {".dashboard-url", ".receipts"}
 

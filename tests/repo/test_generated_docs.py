@@ -102,4 +102,5 @@ def test_error_reference_lists_the_codes_that_have_no_class() -> None:
 
 def test_no_stable_interface_has_disappeared() -> None:
     missing = interfaces.read_snapshot() - interfaces.collect_interfaces()
-    assert sorted(missing) == [], "Only a major version may remove these. See docs/reference/support.md."
+    advice = "A removal needs a gain for users and an upgrade step. See scripts/docs/interfaces.py."
+    assert sorted(missing) == [], advice

@@ -388,7 +388,7 @@ async def test_logs_continue_at_a_new_address(site: Installation, store: Sandbox
 
     assert (site.read(), site.find("x")) == (dict.fromkeys("xbd", "old"), node_id)
     assert await list_logs(site) == {(old_url, "main"), (old_url, "work")}
-    assert {status["url"] for status in cli.read(0, "syncs")} == {old_url}
+    assert {status["url"] for status in cli.read(0, "status")} == {old_url}
     cli.expect(ExitCode.DONE, "drift")
     cli.expect(ExitCode.DONE, "verify", "--log-only", "--url", cli.sandbox.url)
 

@@ -341,7 +341,7 @@ def test_without_an_extension_only_a_column_that_has_a_field_is_named(trial: Tri
     assert trial.list_creates("AcmeDevice") == {"sw1": {"comments": "old"}}  # Notes was mapped while it was empty.
 
 
-def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Trial) -> None:
+def test_lock_without_columns_reveals_a_new_custom_field_after_an_update(trial: Trial) -> None:
     device = row("dcim.devices", 1, "sw1", custom_fields={})
     trial.serve_source({"dcim.devices": [device]})
     trial.serve_kinds(kind("Device"))
@@ -349,6 +349,7 @@ def test_lock_of_an_earlier_release_still_reveals_a_new_custom_field(trial: Tria
     lock = yaml.safe_load(trial.read("config.init.lock")) | {"custom_fields": {"rank": ["dcim.device"]}}
     del lock["columns"]
     (trial.folder / "config.init.lock").write_text(yaml.safe_dump(lock))
-    device["custom_fields"] = {"rank": 1, "owner": "Kim", "spare": None}
+    trial.run("init", "--update")
+    device["custom_fields"] = {"owner": "Kim", "spare": None}
 
     assert read_advice(trial) == "custom_fields.owner of dcim.devices ('sw1', id 1)"

@@ -432,14 +432,14 @@ async def test_retention_goes_on_after_a_folder_that_it_cannot_read(site: Instal
     assert not abandoned.exists()
 
 
-def test_syncs_command_lists_and_controls_a_schedule(site: Installation) -> None:
+def test_syncs_command_controls_a_schedule(site: Installation) -> None:
     cli = site.cli
     assert "No worker runs this schedule" in cli.expect(0, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "pause", NAME, "--reason", "freeze", "--actor", "ada")
     status = cli.expect(0, "status")
     assert 'Paused by ada (unverified user): "freeze"' in status
     assert f"apply-ledger syncs unpause {NAME}" in status
-    assert cli.expect(0, "syncs", "-o", "json", NAME).startswith("{")
+    assert cli.expect(0, "status", "-o", "json", NAME).startswith("{")
     assert f"syncs unpause {NAME}" in cli.expect(1, "syncs", "trigger", NAME)
     cli.expect(0, "syncs", "unpause", NAME)
     assert f"Try '{NAME}'" in cli.expect(1, "syncs", "unpause", "hourli")

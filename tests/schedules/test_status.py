@@ -53,7 +53,7 @@ async def test_kept_edits_are_in_sync_and_counted(site: Installation) -> None:
     for _ in range(2):
         status = await site.sync()
         assert (status.state, status.kept_edits) == ("in_sync", 1)
-    assert "Left alone: 1 manual edit" in site.cli.expect(0, "syncs")
+    assert "Left alone: 1 manual edit" in site.cli.expect(0, "status")
     site.edit("a", "old")
     assert (await site.sync()).kept_edits == 0
 

@@ -42,7 +42,7 @@ def test_two_workers_share_a_schedule_and_survive_a_kill_and_a_hanging_source(cl
     )
 
     def read_status(sync: str) -> Any:
-        return next(status for status in cli.read(0, "syncs") if status["name"] == sync)
+        return next(status for status in cli.read(0, "status") if status["name"] == sync)
 
     with run_worker(cli) as first, run_worker(cli) as second:
         cli.expect(0, "syncs", "trigger", f"{name}-hangs")

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from typing import Any
 
-from scripts.paths import ROOT
 from tests.support.web.api import Served
 from tests.web.conftest import SHARED_LOOP
 
@@ -32,17 +30,14 @@ async def test_no_union_has_a_constant_beside_another_type(site: Served) -> None
         assert len(members) == 1 or not any("const" in member for member in members), union
 
 
-async def test_reference_lists_exactly_the_deprecated_routes_and_parameters(site: Served) -> None:
-    deprecated = set()
+async def test_only_what_the_command_line_alone_needs_is_described_as_internal(site: Served) -> None:
+    internal = set()
     for path, operations in site.app.openapi()["paths"].items():
-        for method, operation in operations.items():
-            route = f"{method.upper()} {path.replace('binding_id', 'id')}"
-            if operation.get("deprecated"):
-                deprecated.add((route, "the whole route"))
+        for operation in operations.values():
+            if "Internal:" in operation.get("description", ""):
+                internal.add(path)
             for parameter in operation.get("parameters", []):
-                if parameter.get("deprecated"):
-                    deprecated.add((route, f"`{parameter['name']}`"))
+                if "Internal:" in parameter.get("description", ""):
+                    internal.add(parameter["name"])
 
-    page = (ROOT / "docs/reference/api.md").read_text(encoding="utf-8")
-    assert deprecated
-    assert deprecated == set(re.findall(r"^\| `(\w+ /api/\S+)` \| ([^|]+) \|", page, re.MULTILINE))
+    assert internal == {"/api/v1/run-ids", "among", "count", "one", "only", "refresh"}

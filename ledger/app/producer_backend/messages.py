@@ -111,8 +111,7 @@ class RunPage(Page[Run]):
 
     total: int | None = Field(
         default=None,
-        description="The total number of runs, ignoring filters. Set only if the deprecated `count` was requested.",
-        json_schema_extra={"deprecated": True},
+        description="The total number of runs, ignoring filters. Set only if the internal `count` was requested.",
     )
 
 
