@@ -97,10 +97,10 @@ fuzz: $(TOOLS) ## check N short random histories against the sources' rows (N=15
 	@$(RUN) -m tests.fuzz.campaign --count $(N) --seed $(SEED) --steps "$(STEPS)"
 
 small-world: FURTHER = 0
-small-world: RULES = readme
+small-world: RULES = recommended
 small-world: PART = 1/1
 small-world: MINUTES = inf
-small-world: $(TOOLS) ## check every short history of three switches (FURTHER=0 RULES=readme PART=1/1 MINUTES=inf), or repeat STEPS="..."
+small-world: $(TOOLS) ## check every short history of three switches (FURTHER=0 RULES=recommended PART=1/1 MINUTES=inf), or repeat STEPS="..."
 	@$(RUN) -m tests.fuzz.small_world.search --further $(FURTHER) --rules $(RULES) --part $(PART) --minutes $(MINUTES) --steps "$(STEPS)"
 
 faults: N = 100

@@ -214,4 +214,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: No checkpoint was ever published for {{ $labels.url }} [{{ $labels.branch }}].
-          description: Without one, an owner of the database can rewrite the log unnoticed (docs/concepts/ledger.md#checkpoints).
+          description: Without one, an owner of the database can rewrite the log unnoticed (docs/how-to/audit.md#checkpoints).

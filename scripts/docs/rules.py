@@ -43,6 +43,10 @@ specifications that the project builds on.
 | H | "Plan", from the documentation of a tool that configures hosts |
 | S | "Idempotent plans", about the Stalwart CLI. Its plans are our [documents](../docs/reference/documents.md). |
 
+They contradict each other on two points. P, A and C apply a plan that was saved earlier, which H forbids. We apply the
+saved plan, because an approver must know what will be written, and first check that it is not stale. P, A and C never
+execute a delete, while S depends on deletes. We execute them on request.
+
 A summary gives the rule of the specification, in Infrahub's terms. **Deviation** says what this project does instead,
 and why. The tests of such a row cover the deviation, or the part of the rule that still holds. "ADR" refers to a
 [decision](../docs/development/adr/README.md). `make live` runs the live tests against a real Infrahub."""

@@ -110,7 +110,7 @@ def test_fields_of_the_json_output_are_documented(model: type[BaseModel]) -> Non
 
 
 def test_every_exit_code_is_documented() -> None:
-    page = (ROOT / "docs/reference/exit-codes.md").read_text(encoding="utf-8").replace("`", "")
+    page = (ROOT / "docs/reference/output.md").read_text(encoding="utf-8").replace("`", "")
     for code in ExitCode:
         assert f"| {code.value} | {EXIT_CODE_DESCRIPTIONS[code]} |" in page
 

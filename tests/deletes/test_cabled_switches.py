@@ -97,14 +97,14 @@ class Campus:
         raise LookupError(name)
 
 
-def read_readme_rule() -> str:
-    [rule] = re.findall(r"(?m)^require_approval = .*$", (ROOT / "README.md").read_text(encoding="utf-8"))
+def read_recommended_rule() -> str:
+    [rule] = re.findall(r"(?m)^require_approval = .*$", (ROOT / "docs/how-to/schedules.md").read_text(encoding="utf-8"))
     return str(rule)
 
 
 @pytest.fixture
 def rule() -> str:
-    return read_readme_rule()
+    return read_recommended_rule()
 
 
 @pytest.fixture
@@ -121,17 +121,17 @@ def campus(tmp_path: Path, cli_database: Path, rule: str) -> Iterator[Campus]:
         yield campus
 
 
-# The README's rules
+# The recommended rules
 
 
-def test_readme_rules_lose_no_cable_to_ever_shorter_exports(campus: Campus) -> None:
+def test_recommended_rules_lose_no_cable_to_ever_shorter_exports(campus: Campus) -> None:
     cables, lines = campus.read_cables(), build_sheets(ALL)["cables"]
     for rows in (3, 2, 1, 6):  # No export lacks more than half of the remaining cables.
         campus.sync({"cables": lines[: 1 + rows]})
     assert campus.read_cables() == cables
 
 
-def test_readme_rules_rewire_no_cable_when_the_labels_shift_by_one_row(campus: Campus) -> None:
+def test_recommended_rules_rewire_no_cable_when_the_labels_shift_by_one_row(campus: Campus) -> None:
     cables = campus.read_cables()
     header, *rows = build_sheets(ALL)["cables"]
     labels = [row.partition(",")[0] for row in rows[1:]] + [""]

@@ -17,7 +17,7 @@ from tests.fuzz.small_world.variants import (
     MORE_THAN,
     ONLY_MASS_DELETE,
     PRUNE_AFTER,
-    README,
+    RECOMMENDED,
     VARIANTS,
     Variant,
 )
@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 _SWITCH_REMOVALS = 7
 _REQUESTS = {
     # Any switches, the address, the cable, and the port that no row refers to.
-    README: _SWITCH_REMOVALS + 3,
+    RECOMMENDED: _SWITCH_REMOVALS + 3,
     MASS_DELETE: _SWITCH_REMOVALS + 3,
     # The same without the cable.
     MAX_DELETES: _SWITCH_REMOVALS + 2,
@@ -82,9 +82,9 @@ async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_e
 @pytest.mark.parametrize(
     ("variant", "history"),
     [
-        pytest.param(README, "remove sw1; reject; edit sw2:eth0", id="port of a kept cable"),
-        pytest.param(README, "remove sw1; edit sw2:eth0; reject; lift; approve", id="port of a waiting cable"),
-        pytest.param(README, "mistype; remove sw1", id="request beside a cable that stays"),
+        pytest.param(RECOMMENDED, "remove sw1; reject; edit sw2:eth0", id="port of a kept cable"),
+        pytest.param(RECOMMENDED, "remove sw1; edit sw2:eth0; reject; lift; approve", id="port of a waiting cable"),
+        pytest.param(RECOMMENDED, "mistype; remove sw1", id="request beside a cable that stays"),
         pytest.param(ONLY_MASS_DELETE, "mistype; remove sw2", id="pass beside a cable that stays"),
         pytest.param(ONLY_MASS_DELETE, "remove sw1; reject; remove sw2; approve", id="override without a token"),
         pytest.param(MORE_THAN, "remove sw1; reject; remove sw2; approve", id="override of an approver"),
@@ -116,7 +116,7 @@ async def test_change_beside_an_object_that_stays_gets_the_decision_that_it_need
     ],
 )
 async def test_longer_history_keeps_its_objects_and_comes_back_in_sync(tmp_path: Path, history: str) -> None:
-    await _check_history(tmp_path, README, history)
+    await _check_history(tmp_path, RECOMMENDED, history)
 
 
 async def test_history_fails_with_its_command_if_a_rejection_keeps_more_than_it_names(tmp_path: Path) -> None:
@@ -125,7 +125,7 @@ async def test_history_fails_with_its_command_if_a_rejection_keeps_more_than_it_
     async def reject_everything(app: Application, run_id: str, **options: object) -> object:
         return await reject(app, run_id, **{**options, "only": ()})  # type: ignore[arg-type]
 
-    async with open_world(tmp_path, README) as world:
+    async with open_world(tmp_path, RECOMMENDED) as world:
         with mock.patch.object(Application, "reject", reject_everything):
             failure = await repeat_history(world, parse_steps("remove sw1 sw2; keep sw1"))
     assert failure is not None

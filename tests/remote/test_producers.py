@@ -379,6 +379,16 @@ def test_example_workflow_fails_only_if_a_plan_would_be_refused(cli: CommandLine
     assert run_workflow_job(cli, "plan", token="") == code
 
 
+@pytest.mark.parametrize("job", ["plan", "apply"])
+def test_example_workflow_fails_if_another_source_owns_a_different_value(cli: CommandLine, job: str) -> None:
+    cli.source({"name": "core", "description": "theirs"})
+    cli.sync()
+    tag = {"@type": "upsert", "object": "BuiltinTag", "value": {"core": {"name": "core", "description": "ours"}}}
+    (cli.folder / "network").mkdir()
+    (cli.folder / "network/tags.yml").write_text(yaml.safe_dump([tag]))
+    assert run_workflow_job(cli, job, token="") == ExitCode.REFUSED
+
+
 def test_refused_requests_are_logged_by_default(service: Service) -> None:
     url, token = f"{service.url}/api/v1/syncs/refused/trigger", service.tokens[Role.READER]
     for headers in ({}, {"Authorization": f"Bearer {token}"}):

@@ -22,7 +22,7 @@ __all__ = ["cli", "settings_toml"]
 
 pytestmark = pytest.mark.slow
 
-_README_RULES = 'require_approval = { deletes = { except = ["DcimCable"] }, more_than = 200 }'
+_CABLES_EXEMPT = 'require_approval = { deletes = { except = ["DcimCable"] }, more_than = 200 }'
 
 
 @pytest.fixture(scope="module")
@@ -44,7 +44,7 @@ def mapping(schema: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) ->
 
 # The first seed renames the site and VLANs, and pastes a row. The second re-patches the cable of a retired switch.
 # The third changes the label and the status of a cable in one edit.
-@pytest.mark.parametrize("rules", [("", _README_RULES, _README_RULES)], ids=["campus"])
+@pytest.mark.parametrize("rules", [("", _CABLES_EXEMPT, _CABLES_EXEMPT)], ids=["campus"])
 @pytest.mark.parametrize("seed", list_seeds("SHEET_SEEDS", "7,28,1"))
 async def test_sites_vlans_and_cables_keep_their_ids(
     context: Context, cli: CommandLine, mapping: str, seed: int, record_property: Callable[[str, object], None]

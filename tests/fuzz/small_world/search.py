@@ -45,7 +45,7 @@ from tests.fuzz.small_world.states import (
     list_removals,
     parse_steps,
 )
-from tests.fuzz.small_world.variants import README, VARIANTS, Variant
+from tests.fuzz.small_world.variants import RECOMMENDED, VARIANTS, Variant
 from tests.fuzz.small_world.walk import Walk
 from tests.fuzz.small_world.world import Snapshot, World, open_world
 from tests.support.fixtures import remember_slow_results, use_memory_for_temporary_files
@@ -249,7 +249,7 @@ async def _run(folder: Path, arguments: argparse.Namespace) -> int:
 def main() -> int:
     parser = argparse.ArgumentParser(description="Check every short history of three switches.")
     parser.add_argument("--further", type=int, default=0, help="the number of steps after the first decision")
-    parser.add_argument("--rules", choices=VARIANTS, default=README.name)
+    parser.add_argument("--rules", choices=VARIANTS, default=RECOMMENDED.name)
     parser.add_argument("--part", type=_parse_part, default=_WHOLE, help="the share of this process, such as 1/2")
     parser.add_argument("--minutes", type=float, default=math.inf, help="stop after this time")
     parser.add_argument("--steps", help="repeat these steps instead")

@@ -49,7 +49,7 @@ class Variant:
         return lines
 
 
-README = Variant("readme", "all", more_than=200)
+RECOMMENDED = Variant("recommended", "all", more_than=200)
 MORE_THAN = Variant("more_than", "none", more_than=3)
 """Holds the removal of sw1, or of any two switches. sw2 or sw3 alone is below this limit."""
 MAX_DELETES = Variant("max_deletes", "all but cables", max_deletes=1)
@@ -60,4 +60,6 @@ ONLY_MASS_DELETE = Variant("only_mass_delete", "none", has_mass_deletes=True)
 PRUNE_AFTER = Variant("prune_after", "all but cables", has_mass_deletes=True, has_grace_period=True)
 """What the guide recommends to those who exempt cables. Only the releases of a mass delete wait."""
 
-VARIANTS = {each.name: each for each in (README, MORE_THAN, MAX_DELETES, MASS_DELETE, ONLY_MASS_DELETE, PRUNE_AFTER)}
+VARIANTS = {
+    each.name: each for each in (RECOMMENDED, MORE_THAN, MAX_DELETES, MASS_DELETE, ONLY_MASS_DELETE, PRUNE_AFTER)
+}
