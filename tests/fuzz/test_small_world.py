@@ -130,4 +130,4 @@ async def test_history_fails_with_its_command_if_a_rejection_keeps_more_than_it_
             failure = await repeat_history(world, parse_steps("remove sw1 sw2; keep sw1"))
     assert failure is not None
     assert failure.invariant is Invariant.KEEPS_ONLY_THE_CHOSEN
-    assert str(failure).endswith('make small-world RULES=readme STEPS="remove sw1 sw2; keep sw1"')
+    assert str(failure).endswith('make small-world RULES=recommended STEPS="remove sw1 sw2; keep sw1"')
