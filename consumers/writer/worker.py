@@ -458,5 +458,5 @@ def _describe_ending(run: Run, overwritten_edits: int) -> str | None:
         return "is waiting for its Proposed Change to be merged"
     if run.state is RunState.WAITING and run.approval is not None:
         reasons = join_reasons(hold.reason for hold in run.approval.request.holds)
-        return f"waits for approval, because {shorten_text(reasons)}" if reasons else "waits for approval"
+        return f"waits for a decision, because {shorten_text(reasons)}" if reasons else "waits for a decision"
     return None

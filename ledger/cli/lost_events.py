@@ -61,8 +61,8 @@ def accept_loss(
         "Lost commits cannot be recovered, even from Kafka. Ask the people who committed those plans to plan again."
     )
     stderr.print(
-        "The next plan of each source will wait for approval. Before you approve a plan, check that it creates no "
-        "duplicate objects."
+        "The next plan of each source will wait for a decision. Before you approve or confirm a plan, check that it "
+        "creates no duplicate objects."
     )
     print_next("apply-ledger token list")
     return ExitCode.DONE

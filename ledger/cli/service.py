@@ -260,7 +260,7 @@ def serve(
     read_only: Annotated[
         bool,
         typer.Option(
-            "--read-only", help="Refuse all requests that would change something, such as commits and approvals."
+            "--read-only", help="Refuse all requests that would change something, such as commits and decisions."
         ),
     ] = False,
     certificate: Annotated[

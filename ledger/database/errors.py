@@ -175,7 +175,7 @@ _ERRORS: Mapping[str, tuple[type[StoreError], str]] = {
         "creates such a token with `apply-ledger token create NAME --role approver`",
     ),
     "LG036": (CommandRefusedError, "repeat this with an API token or in the dashboard"),  # the name is unverified
-    "LG040": (ApprovalMissingError, "ask an approver; `apply-ledger runs show RUN` has the link to the review"),
+    "LG040": (ApprovalMissingError, "decide on the run first; `apply-ledger runs show RUN` links to its review"),
     "LG041": (CommandRefusedError, "create a new plan"),  # the plan was rejected or superseded
     "LG060": (LostEventsError, ACCEPT_LOSS),
     "LG070": (

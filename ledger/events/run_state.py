@@ -35,7 +35,7 @@ class RunState(StrEnum):
 
     @property
     def is_unapproved(self) -> bool:
-        """Whether no command can start the run, because it waits for an approval or will never get one."""
+        """Whether no command can start the run, because it waits for a decision or has been dismissed."""
         return RUN_STATES[self].phase in ("waiting", "dismissed")
 
     @property
@@ -66,7 +66,7 @@ RUN_STATES: Mapping[RunState, StateDefinition] = {
     RunState.FAILED: StateDefinition("resumable", ExitCode.STOPPED_UNWRITTEN, "failed"),
     RunState.INTERRUPTED: StateDefinition("resumable", ExitCode.STOPPED_MAYBE_WRITTEN, "was interrupted"),
     RunState.REFUSED: StateDefinition("resumable", ExitCode.REFUSED, "was refused"),
-    RunState.WAITING: StateDefinition("waiting", ExitCode.APPROVAL_MISSING, "is waiting for approval"),
+    RunState.WAITING: StateDefinition("waiting", ExitCode.APPROVAL_MISSING, "is waiting for a decision"),
     RunState.REJECTED: StateDefinition("dismissed", ExitCode.REFUSED, "was rejected"),
     RunState.SUPERSEDED: StateDefinition("dismissed", ExitCode.STALE, "was superseded"),
 }

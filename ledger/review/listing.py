@@ -67,15 +67,15 @@ class FieldDiff(BaseModel):
 
 
 class HoldSummary(BaseModel):
-    """One reason why a plan needs approval, and the changes that this reason applies to."""
+    """One reason why a plan waits for a decision, and the changes that this reason applies to."""
 
     label: str = Field(
-        description="A short name for the reason why approval is needed, such as `source changed`. To list the "
+        description="A short name for the reason why the plan waits, such as `source changed`. To list the "
         "affected changes, pass this label as the `text` filter."
     )
     reason: str
     count: int = Field(
-        description="The number of changes that need approval for this reason. The count is 0 if the reason "
+        description="The number of changes that wait for this reason. The count is 0 if the reason "
         "applies to the whole plan."
     )
     examples: list[str] = Field(description="The kinds and names of the first few affected objects.")

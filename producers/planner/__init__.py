@@ -20,7 +20,7 @@ Stage           Question
 ``deletes``     Which objects are deleted, and what else does that affect?
 ``order``       In which order must the operations run?
 ``report``      What happens to each object, and why?
-``triage``      Is each change applied now, held for approval, or skipped?
+``triage``      Is each change applied now, held for a decision, or skipped?
 ``authors``     Who made each change in the source?
 ==============  ==========================================================
 

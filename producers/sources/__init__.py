@@ -16,7 +16,7 @@ The returned source can have these optional attributes and methods:
 - ``YIELDS_TEXT = True`` tells the planner to parse strings like CSV cells. For example, commas separate the items of a
   list.
 - ``incomplete_read`` is a message that explains why rows may be missing. If it is set after the last read, deletes wait
-  for approval.
+  for confirmation.
 - ``list_endpoints()`` returns the names of all endpoints, so that the ``doctor`` command can report unmapped endpoints.
 - ``read_revision(endpoints)`` returns a string that changes whenever the rows of those endpoints may have changed. It
   returns None if the source cannot tell. A sync uses the string to avoid reading unchanged data, so the method must be

@@ -5,7 +5,7 @@ are 7 rows in total, that another page follows, and that the cursor of the next 
 
 APIs use many different names for these keys, so the keys are matched against patterns, ignoring case and punctuation.
 If an API uses names that are not recognized, the read cannot be proven complete. As a precaution, deletes then wait for
-approval.
+confirmation.
 """
 
 from __future__ import annotations

@@ -327,7 +327,7 @@ async def add_defaults(
             options = replace(options, prune=True, hold_adopted=entry.prune_adopted)
             added.append("--prune")
             if entry.prune_adopted:
-                note = " Adopted objects (in Infrahub before their first sync) are deleted only after approval."
+                note = " Adopted objects (in Infrahub before their first sync) are deleted only after a decision."
         elif entry.prune_adopted:
             note = " Add --prune to delete objects, except adopted objects (in Infrahub before their first sync)."
         else:

@@ -71,7 +71,7 @@ class DryRunResult(BaseModel):
 
     Attributes:
         findings: Why the plan would be refused. Empty if it would be admitted.
-        approval_reasons: Why it would wait for approval, as clauses such as "it deletes 2 objects".
+        approval_reasons: Why it would wait for a decision, as clauses such as "it deletes 2 objects".
     """
 
     run_id: str

@@ -9,14 +9,14 @@ Suppose that a plan updates the serial number of sw1 from B to C, and that NetBo
 
 The plan attributes the update to Bob. Ada's entry is ignored, because she made her edit before the previous sync of sw1
 read the source. The cutoff is the time of that read rather than the time of the write, because people keep editing
-while a plan waits for approval. ``row_history`` then works out which of the entries after the cutoff changed the
+while a plan waits for a decision. ``row_history`` then works out which of the entries after the cutoff changed the
 planned value.
 
 If a delete cascades to other objects, the person who deleted each object is looked up separately. Suppose that Ben
 deletes a port, and Cleo then deletes the switch. The plan has a single delete, which names Ben for the port and Cleo
 for the switch.
 
-This module runs after the planner has decided which changes to apply, hold for approval or skip. The log entries
+This module runs after the planner has decided which changes to apply, hold for a decision or skip. The log entries
 therefore cannot influence those decisions.
 """
 

@@ -4,7 +4,7 @@ If row 17 was called sw1 and is now called sw2, its object is renamed. The match
 
 1. :func:`find_renames` lists the renamed rows.
 2. :func:`free_new_keys` checks whether another object is already called sw2, and whether that name can be freed.
-3. :func:`hold_doubtful_keys` makes a change wait for approval if its new key looks accidental.
+3. :func:`hold_doubtful_keys` makes a change wait for confirmation if its new key looks accidental.
 
 Suppose that row 17 was matched with the wrong object. A person would normally correct the match by rejecting the
 rename. However, such a rename is often impossible, so the row is skipped and there is no rename to reject.

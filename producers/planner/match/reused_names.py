@@ -8,7 +8,7 @@ The row is now     Result
 =================  =========================================================================================
 ``sw1, F1, ops``   The row is *outdated*. It still applies to sw1-old, its *former* object. The sync warns.
 ``sw1, F9, lab``   All values have changed, so the row *moves* to the new switch.
-``sw1, F9, ops``   The move needs approval, because the owner ops may be left over from the old switch.
+``sw1, F9, ops``   The move needs confirmation, because the owner ops may be left over from the old switch.
 =================  =========================================================================================
 
 The row's previous values come from the *claim*, which is the ledger's record of the values that the source gave

@@ -1,7 +1,7 @@
-"""Requires approval for a new key that looks almost the same as another key (ADR 0035).
+"""Asks for confirmation of a new key that looks almost the same as another key (ADR 0035).
 
 Suppose that the device ``sw1`` has been synced from NetBox. A new key that differs only in invisible characters, such
-as ``"sw1 "``, needs approval whichever source it comes from. The keys ``SW1`` and ``sw1.corp.example`` need approval
+as ``"sw1 "``, needs confirmation whichever source it comes from. The keys ``SW1`` and ``sw1.corp.example`` need it
 only if they come from a different source. NetBox is trusted to distinguish between its own devices.
 """
 

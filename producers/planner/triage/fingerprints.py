@@ -5,7 +5,7 @@ selects only the devices of one site, all other devices appear to have been dele
 
 Every plan of a sync therefore records a *fingerprint*, or short hash, of each such setting. The fingerprints in the
 last applied plan are called *confirmed*. As long as the *current* fingerprints differ from the confirmed fingerprints,
-deletes wait for approval.
+deletes wait for confirmation.
 
 Adding a new kind of object to the mapping is an exception. For example, starting to sync wireless LANs cannot hide a
 device. So if the new kinds are the only change to the settings, this check applies only to the deletes of those kinds.

@@ -1,7 +1,7 @@
 """Divide the changes of a sync into a safe plan and a held plan (ADR 0035).
 
-The *safe plan* is applied immediately, and the *held plan* waits for approval. For example, if the creation of device
-sw1 needs approval, it goes into the held plan. The interfaces of sw1 depend on the device, so they go there too. All
+The *safe plan* is applied immediately, and the *held plan* waits for a decision. For example, if the creation of device
+sw1 needs a decision, it goes into the held plan. The interfaces of sw1 depend on the device, so they go there too. All
 other changes go into the safe plan.
 
 Each plan also records hashes of the source's settings, so that a later sync can detect changed settings (see

@@ -20,8 +20,8 @@ These two cases also apply to a sync that writes directly to Infrahub. The other
 the source's open proposal.
 
 Branch-agnostic data is shared by all Infrahub branches, so writes to that data cannot be proposed. These writes wait
-for approval, and are then applied directly. A sync can submit only one plan for approval, so other changes that need
-approval are skipped in the meantime.
+for a decision, and are then applied directly. A sync can make only one request, so other changes that need a
+decision are skipped in the meantime.
 """
 
 from __future__ import annotations

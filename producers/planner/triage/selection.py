@@ -5,7 +5,7 @@ plan to the selected changes and their dependencies. For example, ``--only "sw1 
 device is new.
 
 Two types of dependency are never added: deleting an unselected object, and releasing ownership of an unselected object.
-A selected change with such a dependency is skipped. Earlier approval requests for other objects are left unchanged.
+A selected change with such a dependency is skipped. Earlier requests for other objects are left unchanged.
 """
 
 from __future__ import annotations

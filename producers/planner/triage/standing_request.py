@@ -1,6 +1,6 @@
-"""Keep an approval request unchanged while a person reviews it, even if the source keeps changing (ADR 0032).
+"""Keep a request unchanged while a person reviews it, even if the source keeps changing (ADR 0032).
 
-The *standing request* is the source's oldest approval request whose changes are all still valid. Later syncs do not
+The *standing request* is the source's oldest request whose changes are all still valid. Later syncs do not
 replace it.
 
 Suppose that the standing request creates site ams and makes 60 updates, including a new serial for sw1. The source
@@ -20,7 +20,7 @@ three checks:
 
 1. None of the request's changes is known to be outdated, and the request can be applied exactly as it was reviewed.
    This check fails if, for example, somebody has since edited the serial of sw1 in Infrahub.
-2. The request's changes still need approval. This check fails if an option such as ``--prune`` has waived the approval.
+2. The request's changes still need a decision. This check fails if an option such as ``--prune`` has waived it.
 3. The request can be applied before the postponed changes. This check fails if the request refers to an object that
    must first be recreated, or if the source seems to have reassigned the ids of the request's rows.
 
@@ -170,7 +170,7 @@ def _find_repeats(wanted: WantedPlan, items: Sequence[HeldItem], changes: Mappin
 
 
 def _is_released(repeats: Sequence[_Repeat], held: Set[TargetId]) -> bool:
-    """Return whether the new plan would apply, without approval, a formerly held change or all repeated changes."""
+    """Return whether the new plan would apply, without a decision, a formerly held change or all repeated changes."""
     if not repeats:
         return False
     is_any_held = False

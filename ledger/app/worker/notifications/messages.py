@@ -37,14 +37,14 @@ _ZERO_WIDTH_SPACE = "\u200b"
 
 
 def describe_request(row: BindingRow, approval: Approval, run: Run | None) -> Notification:
-    """Return the message for a run that waits for approval."""
+    """Return the message for a run that waits for a decision."""
     title = f"{_escape_markup(run.title)}. " if run else ""
     labels = ", ".join(dict.fromkeys(hold.label for hold in approval.request.holds))
     reasons = _escape_markup(join_reasons(approval.request.reasons))
     return Notification(
         subject="approval_needed",
         about=approval.request.source,
-        text=f"{title}Run {approval.run_id} on {row.binding} is waiting for approval ({labels}): {reasons}.",
+        text=f"{title}Run {approval.run_id} on {row.binding} is waiting for a decision ({labels}): {reasons}.",
         path=f"/bindings/{row.id}/runs/{approval.run_id}/review",
         request=RunKey(row.id, approval.run_id),
     )

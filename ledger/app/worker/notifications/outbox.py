@@ -50,7 +50,7 @@ class Notification(BaseModel):
         about: The name of a sync, source or destination.
         path: The related page in the dashboard.
         is_recovery: Whether the message ends a failure. Its subject is then ``sync_failing``.
-        request: The run that needs approval. The message is obsolete once that run no longer waits.
+        request: The run that waits for a decision. The message is obsolete once that run no longer waits.
         deliveries: The attempts so far, by the key of the recipient.
     """
 
