@@ -9,8 +9,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.database.embedded import Dsns
 from ledger.database.log import InFlight, Lease
 from ledger.events.catalog import NewEvent, OperationApplied, new_outcome
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 
 
 class AppendTimer:

@@ -37,8 +37,8 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.support.plans.operations import create, one
 
 KIND = "DcimDeviceType"

@@ -27,8 +27,8 @@ from benchmarks.server import ledger_server
 from benchmarks.writer_runs import WriterRuns
 from ledger.core.binding import DestinationBinding
 from ledger.database.embedded import Dsns
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.support.harness.cli import run_main
 from tests.support.harness.real_writer import TOKEN
 from tests.support.web.api import served

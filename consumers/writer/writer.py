@@ -39,9 +39,9 @@ from ledger.database.log import InFlight
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import DestinationOpener
+from ledger.store.append import WriterStore
 from ledger.store.inbox import RunCommand
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 
 _log = structlog.get_logger(__name__)
 

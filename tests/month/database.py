@@ -14,7 +14,7 @@ from consumers.writer.settings import Failpoint
 from ledger.core.text import format_count
 from ledger.database import connections
 from ledger.database.connections import retry_transient
-from ledger.store import writer
+from ledger.store import append
 from tests.support.ledgers.store import expire_lease
 
 STATEMENTS_OF_A_PLAN = 45
@@ -62,7 +62,7 @@ class Database:
         self._outage, self._statements, self._has_begun, self.failures = outage, 0, False, 0
         with (
             mock.patch.object(connections, "retry_transient", self._execute),
-            mock.patch.object(writer, "retry_transient", self._execute),
+            mock.patch.object(append, "retry_transient", self._execute),
         ):
             yield
 

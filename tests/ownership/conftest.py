@@ -27,7 +27,7 @@ async def context(
 ) -> AsyncIterator[Context]:
     """Yield a context whose destination is that branch."""
     monkeypatch.chdir(tmp_path)
-    for module in ("ledger.database.connections", "ledger.store.writer"):  # Test clusters run without fsync.
+    for module in ("ledger.database.connections", "ledger.store.append"):  # Test clusters run without fsync.
         monkeypatch.setattr(f"{module}.check_server", AsyncMock())
     for name, value in {
         "APPLY_LEDGER_DSN": ledger_dsns["writer"],

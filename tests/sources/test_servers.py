@@ -43,7 +43,7 @@ async def context(
     sandbox: RunningSandbox, private_dsns: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> AsyncIterator[Context]:
     monkeypatch.chdir(tmp_path)
-    for module in ("database.connections", "store.writer"):  # Test clusters run without fsync.
+    for module in ("database.connections", "store.append"):  # Test clusters run without fsync.
         monkeypatch.setattr(f"ledger.{module}.check_server", AsyncMock())
     for name, value in {
         "APPLY_LEDGER_DSN": private_dsns["writer"],

@@ -10,8 +10,8 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.database.log import Lease
 from ledger.database.migrate import migrate
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import claim, connection_to, open_writer
 from tests.support.servers.postgres import PostgresServer, run_in_thread
 

@@ -14,8 +14,8 @@ from ledger.core.binding import DestinationBinding
 from ledger.database.errors import HEAD_MOVED, CommandRefusedError, IntegrityError, StoreError
 from ledger.database.log import InFlight, Lease, encode_events
 from ledger.events.catalog import NewEvent
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.store.sql import rolled_back
 from tests.support.ledgers.store import RUN, applied, assert_chain_intact, claim, make_commit, open_writer, unknown
 

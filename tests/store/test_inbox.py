@@ -15,9 +15,9 @@ from ledger.database.errors import CommandRefusedError, StoreError
 from ledger.database.log import Lease
 from ledger.events.catalog import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
+from ledger.store.append import WriterStore
 from ledger.store.inbox import CommandListener, StoredCommand
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.store.sql import try_statement
 from tests.support.ledgers.store import (
     RUN,

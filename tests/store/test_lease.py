@@ -12,8 +12,8 @@ import pytest
 
 from ledger.database.errors import FencedError, IntegrityError, LeaseHeldError, SettlePeriodError, StoreError
 from ledger.database.log import InFlight, Lease
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.store.sql import try_statement
 from tests.support.ledgers.store import (
     RUN,

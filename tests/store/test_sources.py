@@ -11,8 +11,8 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.database.log import Lease
 from ledger.plan.manifest import SourceRevision
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.support.ledgers.store import TinyPlan, applied_operation, make_commit, run_applied, run_stopped
 
 MANIFEST = {

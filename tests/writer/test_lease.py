@@ -26,7 +26,7 @@ from ledger.database.errors import (
 from ledger.database.log import InFlight, Lease
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
-from ledger.store.writer import WriterStore
+from ledger.store.append import WriterStore
 from tests.support.fakes.scripted_destination import Answer, refused
 from tests.support.ledgers.store import connection_to, expire_lease
 from tests.support.plans.committed import tag

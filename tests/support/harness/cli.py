@@ -235,7 +235,7 @@ def accept_test_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
     async def check(connection: Any, *, allow_unsafe_fsync: bool) -> None:
         await check_server(connection, allow_unsafe_fsync=True)
 
-    for module in ("database.connections", "store.writer"):
+    for module in ("database.connections", "store.append"):
         monkeypatch.setattr(f"ledger.{module}.check_server", check)
 
 

@@ -39,9 +39,9 @@ from ledger.plan.coverage import is_changed, summarise_coverage
 from ledger.plan.holds import Hold, HoldCause
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
+from ledger.store.append import WriterStore
 from ledger.store.inbox import CommandState
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.support.ledgers.events import BRANCH, RUN, URL
 from tests.support.servers.postgres import ROLES, PostgresServer, migrate_fully
 

@@ -27,8 +27,8 @@ from ledger.events.catalog import (
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
 from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 
 BINDING = DestinationBinding(url="http://infrahub.example:8000", branch="main")
 RUN = "20261129T1900-0a1b2c3d"

@@ -21,7 +21,7 @@ from unittest import mock
 
 from ledger.database import connections
 from ledger.database.connections import PooledSession, open_connection
-from ledger.store import writer
+from ledger.store import append
 
 T = TypeVar("T")
 _MAX_IDLE = 2
@@ -45,7 +45,7 @@ def lend_sessions() -> Iterator[None]:
     thread.start()
     with (
         mock.patch.object(PooledSession, "open", _borrow_pool),
-        mock.patch.object(writer, "open_connection", _borrow_one),
+        mock.patch.object(append, "open_connection", _borrow_one),
     ):
         yield
     _close(_opened)

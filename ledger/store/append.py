@@ -1,4 +1,4 @@
-"""Give the writer a dedicated database connection for holding leases and appending events.
+"""Append events under a lease, and claim, renew and release that lease, on the writer's own database connection.
 
 A *lease* is the exclusive, expiring right to write to one Infrahub branch. The database refuses events from a writer
 that has lost its lease. This protection is called *fencing*.
