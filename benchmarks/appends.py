@@ -8,7 +8,8 @@ from collections.abc import Iterator
 from ledger.core.binding import DestinationBinding
 from ledger.database.embedded import Dsns
 from ledger.database.log import InFlight, Lease
-from ledger.events.catalog import NewEvent, OperationApplied, new_outcome
+from ledger.events.bodies.operations import OperationApplied
+from ledger.events.envelope import NewEvent, new_outcome
 from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
 

@@ -18,18 +18,13 @@ from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
 from ledger.database.embedded import Dsns
 from ledger.database.log import AppendResult, Lease
-from ledger.events.catalog import (
-    ApprovalRequested,
-    EventKind,
-    OperationApplied,
-    RunEnded,
-    RunStarted,
-    StoredEvent,
-    new_event,
-    new_outcome,
-)
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.bodies.operations import OperationApplied
+from ledger.events.bodies.runs import RunEnded, RunStarted
+from ledger.events.catalog import EventKind
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.events.envelope import StoredEvent, new_event, new_outcome
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.plan.claims import Claim, ClaimChange, HeldLoss, summarise_claims
 from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, summarise_coverage

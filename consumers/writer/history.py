@@ -10,15 +10,9 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 
-from ledger.events.catalog import (
-    CRASH_ERRORS,
-    TERMINAL_KINDS,
-    EventKind,
-    NewEvent,
-    OperationApplied,
-    StoredEvent,
-    WriteObserved,
-)
+from ledger.events.bodies.operations import CRASH_ERRORS, OperationApplied, WriteObserved
+from ledger.events.catalog import TERMINAL_KINDS, EventKind
+from ledger.events.envelope import NewEvent, StoredEvent
 from ledger.events.loaded import LoadedEvent, parse_body
 from ledger.lifecycle.run import Attempt, Run, RunStep
 from ledger.lifecycle.run_fold import apply_event

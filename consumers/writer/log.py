@@ -16,23 +16,19 @@ from consumers.writer.peer_ids import fit_peer_ids
 from consumers.writer.settings import Failpoint
 from ledger.core.principal import Principal
 from ledger.database.log import InFlight
-from ledger.events.catalog import (
-    MAX_EVENTS_PER_APPEND,
-    Body,
-    EventKind,
-    NewEvent,
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.operations import (
     OperationApplied,
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
     OutcomeBody,
-    RunEnded,
-    RunStopped,
     WriteObserved,
-    new_event,
-    new_outcome,
 )
+from ledger.events.bodies.runs import RunEnded, RunStopped
+from ledger.events.catalog import EventKind
 from ledger.events.details import detach_texts
+from ledger.events.envelope import MAX_EVENTS_PER_APPEND, NewEvent, new_event, new_outcome
 from ledger.store.inbox import CommandState
 
 Outcome = OperationApplied | OperationFailed | OperationUnknown

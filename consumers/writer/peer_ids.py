@@ -11,7 +11,9 @@ from collections.abc import Callable, Mapping
 from typing import Any, TypeVar
 
 from ledger.core.text import sanitize_message
-from ledger.events.catalog import MAX_BODY_BYTES, Body, LinkedWrite
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.operations import LinkedWrite
+from ledger.events.envelope import MAX_BODY_BYTES
 from ledger.infrahub.destination import PeerResolver
 from ledger.plan.canonical import Identity, canonical_json_bytes
 from ledger.plan.describe import looks_secret

@@ -23,7 +23,7 @@ from consumers.writer.settings import POLICY_SETTINGS, WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
-from ledger.events.catalog import ApprovalRules, PolicyChanged, Precedence
+from ledger.events.bodies.policy import ApprovalRules, PolicyChanged, Precedence
 from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.policy_comparison import inherit_policy
 from ledger.ownership.precedence import resolve_precedence

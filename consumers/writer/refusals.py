@@ -12,7 +12,8 @@ from consumers.writer.log import RunLog
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, RefusalError, UnavailableError
 from ledger.database.errors import StoreError
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import MAX_BODY_BYTES, MAX_DETAIL_BYTES, Freshness, PlanRefused, Truncation
+from ledger.events.bodies.runs import Freshness, PlanRefused, Truncation
+from ledger.events.envelope import MAX_BODY_BYTES, MAX_DETAIL_BYTES
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.responses import ResponseCause
 from ledger.plan.canonical import canonical_json_bytes

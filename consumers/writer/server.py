@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from consumers.writer.session import WriterSession
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
-from ledger.events.catalog import ServerIdentified
+from ledger.events.bodies.destination import ServerIdentified
 from ledger.lifecycle.servers import ServerHistory
 from ledger.plan.manifest import PlanManifest
 from ledger.store.ledger import Ledger

@@ -14,8 +14,9 @@ from typing import Literal, Self
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import ApprovalPolicy, NewEvent, Precedence, Scopes
+from ledger.events.bodies.policy import ApprovalPolicy, Precedence, Scopes
 from ledger.events.commit import Delivery
+from ledger.events.envelope import NewEvent
 
 MAX_SECONDS = 86_400.0
 """The longest lease or settle period that the database accepts."""

@@ -15,7 +15,7 @@ from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.database.log import UNREGISTERED_ID
-from ledger.events.catalog import ApprovalRules, PolicyChanged, Precedence
+from ledger.events.bodies.policy import ApprovalRules, PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
 
 

@@ -19,7 +19,8 @@ from typing import TypeVar
 
 from pydantic import BaseModel, ValidationError
 
-from ledger.events.catalog import EVENT_KINDS, SCHEMA_VERSION, StoredEvent, parse_kind
+from ledger.events.catalog import EVENT_KINDS, parse_kind
+from ledger.events.envelope import SCHEMA_VERSION, StoredEvent
 
 _Record = TypeVar("_Record", bound=BaseModel)
 

@@ -25,9 +25,10 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.decoding import UndecodableTextError, read_text_file
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
 from ledger.database.log import BindingRow
-from ledger.events.catalog import Checkpoint, StoredEvent, new_event
+from ledger.events.bodies.destination import Checkpoint
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import format_utc
+from ledger.events.envelope import StoredEvent, new_event
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import translate_write_errors, write_durably
 from ledger.store.ledger import Ledger

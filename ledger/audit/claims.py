@@ -24,7 +24,7 @@ from pydantic import Field
 
 from ledger.core.models import View
 from ledger.core.principal import Principal
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.rules import ConflictStatus, ObjectOwnership
 from ledger.ownership.unconfirmed import collect_unconfirmed
 from ledger.plan.claims import Claim

@@ -39,8 +39,10 @@ from ledger.audit.signoff import Signoff
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal
 from ledger.database.log import BindingRow
-from ledger.events.catalog import EVENT_KINDS, RUN_END_KINDS, Effect, EventKind, StoredEvent
+from ledger.events.bodies.operations import Effect
+from ledger.events.catalog import EVENT_KINDS, RUN_END_KINDS, EventKind
 from ledger.events.commit import NAMESPACE
+from ledger.events.envelope import StoredEvent
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, derive_status
 from ledger.ownership.link_ends import LinkEnds

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from ledger.events.catalog import SchemaRecorded
+from ledger.events.bodies.destination import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
 from ledger.store.ledger import Ledger
 

@@ -11,7 +11,8 @@ from datetime import datetime
 from typing import NamedTuple
 
 from ledger.core.principal import Principal
-from ledger.events.catalog import DestinationFrozen, DestinationUnfrozen, EventKind, PauseChanged
+from ledger.events.bodies.destination import DestinationFrozen, DestinationUnfrozen, PauseChanged
+from ledger.events.catalog import EventKind
 from ledger.events.loaded import parse_body
 from ledger.store.changes import Selection
 from ledger.store.history import RecordedMerge

@@ -36,7 +36,7 @@ from ledger.audit.state import ObjectState, get_state
 from ledger.audit.written_state import find_outcomes_by_name, read_node_names
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
-from ledger.events.catalog import Effect
+from ledger.events.bodies.operations import Effect
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_operation_id, same_bytes

@@ -11,7 +11,8 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import START_KINDS, EventKind, PolicyChanged
+from ledger.events.bodies.policy import PolicyChanged
+from ledger.events.catalog import START_KINDS, EventKind
 from ledger.lifecycle.policy_comparison import list_weaker_settings
 from ledger.lifecycle.run import Run
 from ledger.store.changes import Selection

@@ -35,7 +35,7 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.decoding import read_text_file
 from ledger.core.errors import ApplyLedgerError
 from ledger.database.errors import LedgerPermissionError
-from ledger.events.catalog import Checkpoint
+from ledger.events.bodies.destination import Checkpoint
 from ledger.plan.files import write_durably
 from ledger.store.ledger import Ledger
 from ledger.store.lost_events import KnownHead, select_highest

@@ -27,7 +27,7 @@ from ledger.cli.output import OutputFormat, print_line, print_next, print_warnin
 from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, format_omitted
-from ledger.events.catalog import Checkpoint
+from ledger.events.bodies.destination import Checkpoint
 
 KeyName = Annotated[str, typer.Argument(metavar="NAME", help="The key's name: letters, digits, '.', '-' and '_'.")]
 

@@ -52,7 +52,7 @@ from ledger.cli.output import (
     write_stream_header,
 )
 from ledger.core.text import escape_json, escape_text, format_count, quote_reason
-from ledger.events.catalog import EFFECT_LABELS
+from ledger.events.bodies.operations import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_object, format_pair, format_value, quote_object

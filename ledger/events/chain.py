@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from enum import StrEnum
 
-from ledger.events.catalog import StoredEvent
+from ledger.events.envelope import StoredEvent
 
 GENESIS = bytes(32)
 """The ``prev_hash`` of the first event."""

@@ -21,7 +21,10 @@ from typing import TypeVar
 from pydantic import BaseModel
 
 from ledger.core.errors import SafeText
-from ledger.events.catalog import EVENT_KINDS, Body, Detailed, PlanRefused, StoredEvent
+from ledger.events.bodies.base import Body, Detailed
+from ledger.events.bodies.runs import PlanRefused
+from ledger.events.catalog import EVENT_KINDS
+from ledger.events.envelope import StoredEvent
 from ledger.plan.canonical import canonical_json_bytes
 
 PLACEHOLDER = "The text is kept beside the log."

@@ -12,20 +12,13 @@ from pydantic import Field
 
 from ledger.core.errors import TamperingError
 from ledger.core.models import View
-from ledger.events.catalog import (
-    EVENT_KINDS,
-    SCHEMA_VERSION,
-    Body,
-    DeliveryFailed,
-    Detailed,
-    EventKind,
-    OperationFailed,
-    OperationUnknown,
-    PlanRefused,
-    StoredEvent,
-    parse_kind,
-)
+from ledger.events.bodies.base import Body, Detailed
+from ledger.events.bodies.branches import DeliveryFailed
+from ledger.events.bodies.operations import OperationFailed, OperationUnknown
+from ledger.events.bodies.runs import PlanRefused
+from ledger.events.catalog import EVENT_KINDS, EventKind, parse_kind
 from ledger.events.details import attach_texts
+from ledger.events.envelope import SCHEMA_VERSION, StoredEvent
 from ledger.plan.describe import list_nested_secrets
 from ledger.plan.masking import mask_early_finding, mask_quotes
 from ledger.plan.records import asserted_fields

@@ -20,8 +20,8 @@ from pydantic import TypeAdapter, ValidationError
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, RefusalError
 from ledger.core.principal import Principal
-from ledger.events.catalog import MAX_BODY_BYTES, StoredEvent
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, commit_id
+from ledger.events.envelope import MAX_BODY_BYTES, StoredEvent
 from ledger.plan.canonical import canonical_json_bytes
 
 MAX_BATCH_BYTES = 4 * 1024 * 1024

@@ -23,7 +23,7 @@ from collections.abc import Iterable, Iterator, Sequence, Set
 from ledger.core.errors import ConfigurationError, RefusalError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count, with_close_match
-from ledger.events.catalog import ApprovalPolicy, ApprovalRules, DeleteExemption
+from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, DeleteExemption
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId

@@ -16,7 +16,7 @@ from collections.abc import Mapping
 from enum import StrEnum
 
 from ledger.core.errors import Remedy
-from ledger.events.catalog import WRITER_CANCELLED, WRITER_DIED
+from ledger.events.bodies.operations import WRITER_CANCELLED, WRITER_DIED
 
 
 class FailureCause(StrEnum):

@@ -18,7 +18,7 @@ from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 
 from ledger.core.schema import DestinationSchema
-from ledger.events.catalog import ApprovalPolicy, ApprovalRules, PolicyChanged, Precedence
+from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, PolicyChanged, Precedence
 from ledger.lifecycle.approval_rules import get_exempt_kinds
 from ledger.lifecycle.scopes import is_administrative
 

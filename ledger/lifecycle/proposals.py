@@ -14,16 +14,10 @@ from typing import Literal
 from pydantic import Field, computed_field
 
 from ledger.core.models import View
-from ledger.events.catalog import (
-    ApprovalRequested,
-    Body,
-    BranchRemoved,
-    DeliveryStarted,
-    ProposalEnded,
-    ProposalWithdrawn,
-    RunProposed,
-    StoredEvent,
-)
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.branches import BranchRemoved, DeliveryStarted, ProposalEnded, ProposalWithdrawn, RunProposed
+from ledger.events.envelope import StoredEvent
 from ledger.plan.holds import bypasses_proposal
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact

@@ -12,35 +12,27 @@ from typing import Any, assert_never
 
 from ledger.core.principal import ProofFields
 from ledger.core.text import format_count
-from ledger.events.catalog import (
-    EVENT_KINDS,
+from ledger.events.bodies.approvals import (
     ApprovalRequested,
-    Body,
-    BranchRemoved,
-    DeliveryFailed,
-    DeliveryStarted,
-    EventKind,
-    EventRole,
+    PlanDecided,
+    PlanNarrowed,
+    PlanSuperseded,
+    RejectionWithdrawn,
+)
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.branches import BranchRemoved, DeliveryFailed, DeliveryStarted, ProposalEnded
+from ledger.events.bodies.operations import (
     OperationApplied,
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
     OutcomeBody,
-    PlanCommitted,
-    PlanDecided,
-    PlanNarrowed,
-    PlanRefused,
-    PlanSuperseded,
-    ProposalEnded,
-    RejectionWithdrawn,
-    RunEnded,
-    RunResumed,
-    RunStarted,
-    RunStopped,
-    StoredEvent,
     WriteObserved,
     strip_doubt,
 )
+from ledger.events.bodies.runs import PlanCommitted, PlanRefused, RunEnded, RunResumed, RunStarted, RunStopped
+from ledger.events.catalog import EVENT_KINDS, EventKind, EventRole
+from ledger.events.envelope import StoredEvent
 from ledger.events.loaded import LoadedEvent, count_objects
 from ledger.events.run_state import RunState
 from ledger.lifecycle.approvals import advance_approval

@@ -24,7 +24,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
 from ledger.core.schema import PROFILE_PREFIX, TEMPLATE_PREFIX, DestinationSchema
-from ledger.events.catalog import RecordedRelationship, SchemaRecorded
+from ledger.events.bodies.destination import RecordedRelationship, SchemaRecorded
 from ledger.plan.kinds import KindRenames
 
 _PREFIXES = ("", PROFILE_PREFIX, TEMPLATE_PREFIX)

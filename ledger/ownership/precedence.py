@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import with_close_match
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.plan.split import find_reachable
 
 

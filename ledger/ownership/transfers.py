@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.releases import add_values
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim

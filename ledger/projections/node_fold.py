@@ -15,19 +15,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from ledger.events.catalog import (
-    OUTCOME_KINDS,
-    RUN_END_KINDS,
-    Body,
-    BranchClosed,
-    BranchOpened,
-    ConflictResolved,
-    EventKind,
-    OwnershipTransferred,
-    RunStarted,
-    SchemaRecorded,
-    WriteObserved,
-)
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.branches import BranchClosed, BranchOpened
+from ledger.events.bodies.destination import SchemaRecorded
+from ledger.events.bodies.operations import WriteObserved
+from ledger.events.bodies.ownership import ConflictResolved, OwnershipTransferred
+from ledger.events.bodies.runs import RunStarted
+from ledger.events.catalog import OUTCOME_KINDS, RUN_END_KINDS, EventKind
 from ledger.events.loaded import LoadedEvent
 from ledger.ownership.link_ends import LinkEnds
 from ledger.projections.branches import MergeReplay

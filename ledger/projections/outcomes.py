@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import CheckedWrite, EventKind, LinkedWrite, OperationApplied
+from ledger.events.bodies.operations import CheckedWrite, LinkedWrite, OperationApplied
+from ledger.events.catalog import EventKind
 from ledger.events.loaded import LoadedEvent
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import format_name

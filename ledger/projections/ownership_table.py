@@ -15,7 +15,8 @@ from pydantic import ValidationError
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Record, Session
-from ledger.events.catalog import PolicyChanged, Precedence, SchemaRecorded
+from ledger.events.bodies.destination import SchemaRecorded
+from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.ownership.field_history import FieldHistory
 from ledger.ownership.rules import EncodedObjects, ObjectOwnership
 from ledger.ownership.unconfirmed import collect_unconfirmed

@@ -18,8 +18,11 @@ from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
 from ledger.database.log import BindingQueries, EventQueries, load_details, parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import EVENT_COLUMNS, ApprovalRequested, DeliveryFailed, EventKind, StoredEvent
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.bodies.branches import DeliveryFailed
+from ledger.events.catalog import EventKind
 from ledger.events.chain import GENESIS
+from ledger.events.envelope import EVENT_COLUMNS, StoredEvent
 from ledger.events.loaded import (
     LoadedEvent,
     PlanLines,

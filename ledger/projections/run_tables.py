@@ -15,7 +15,7 @@ from pydantic import ValidationError
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Session
-from ledger.events.catalog import (
+from ledger.events.bodies.operations import (
     OperationApplied,
     OperationFailed,
     OperationUnknown,

@@ -31,7 +31,8 @@ from ledger.database.connections import (
 )
 from ledger.database.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
 from ledger.database.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
-from ledger.events.catalog import NewEvent, WriterOpened, new_event
+from ledger.events.bodies.destination import WriterOpened
+from ledger.events.envelope import NewEvent, new_event
 from ledger.store.inbox import CommandState
 from ledger.store.lost_events import KnownHead
 

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from datetime import datetime
 
 from ledger.database.connections import Session
-from ledger.events.catalog import RUN_END_KINDS, START_KINDS, Effect
+from ledger.events.bodies.operations import Effect
+from ledger.events.catalog import RUN_END_KINDS, START_KINDS
 from ledger.store.history import Action, Outcome
 
 

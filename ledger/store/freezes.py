@@ -9,7 +9,7 @@ from datetime import datetime
 from ledger.core.principal import Principal, read_principal
 from ledger.database.connections import Record, Session
 from ledger.database.errors import DestinationFrozenError
-from ledger.events.catalog import DestinationFrozen, DestinationUnfrozen
+from ledger.events.bodies.destination import DestinationFrozen, DestinationUnfrozen
 from ledger.lifecycle.freezes import Freeze, FreezeDecision
 
 

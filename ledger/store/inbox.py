@@ -25,8 +25,10 @@ from ledger.core.principal import WRITER, Principal, read_principal
 from ledger.database.connections import Connection, Record, Session, Timeouts, build_record, open_connection
 from ledger.database.errors import DRIVER_ERRORS, CommandRefusedError, StoreError, UnreadableValueError
 from ledger.database.log import BindingQueries, BindingRow
-from ledger.events.catalog import EventKind, PlanRefused, derive_event_id, new_event
+from ledger.events.bodies.runs import PlanRefused
+from ledger.events.catalog import EventKind
 from ledger.events.commit import MAX_ACTOR_BYTES, MAX_REASON_BYTES, PlanCommit, Policy
+from ledger.events.envelope import derive_event_id, new_event
 from ledger.lifecycle.run import Run, describe_command
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import CommitDuringFreezeError

@@ -16,7 +16,7 @@ from typing import Literal
 from ledger.core.binding import DestinationBinding
 from ledger.database.connections import Session
 from ledger.database.errors import ACCEPT_LOSS, LostEventsError, OtherLedgerError
-from ledger.events.catalog import LossAccepted
+from ledger.events.bodies.destination import LossAccepted
 
 Origin = Literal["process", "receipt", "checkpoint", "topic"]
 

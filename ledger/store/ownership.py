@@ -15,7 +15,9 @@ from typing import Any, NamedTuple
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.connections import Session, build_record
-from ledger.events.catalog import ConflictResolved, Precedence, SchemaRecorded
+from ledger.events.bodies.destination import SchemaRecorded
+from ledger.events.bodies.ownership import ConflictResolved
+from ledger.events.bodies.policy import Precedence
 from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.ownership.baseline import Baseline

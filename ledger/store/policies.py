@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ledger.database.connections import Session
-from ledger.events.catalog import PolicyChanged, Precedence
+from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.lifecycle.policy_comparison import inherit_policy
 from ledger.store.schedules import ScheduleQueries
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from ledger.database.connections import Session
 from ledger.database.log import parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import DeliveryStarted
+from ledger.events.bodies.branches import DeliveryStarted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name

@@ -11,7 +11,8 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ledger.database.connections import Session
-from ledger.events.catalog import EventKind, ServerIdentified
+from ledger.events.bodies.destination import ServerIdentified
+from ledger.events.catalog import EventKind
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.servers import ServerChange, ServerHistory
 from ledger.ownership.rules import ObjectOwnership

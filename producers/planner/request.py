@@ -11,7 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any, TypeVar, TypeVarTuple
 
-from ledger.events.catalog import ApprovalPolicy
+from ledger.events.bodies.policy import ApprovalPolicy
 from ledger.events.commit import Delivery
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from ledger.events.catalog import StoredEvent
 from ledger.events.chain import GENESIS, ChainBreak, ChainVerifier, event_hash
+from ledger.events.envelope import StoredEvent
 from tests.support.ledgers.events import BRANCH, URL
 
 _FIRST = StoredEvent(

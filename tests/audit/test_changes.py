@@ -23,7 +23,9 @@ from ledger.audit.keys import KeyFolder
 from ledger.audit.report import stream_report
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.principal import Principal
-from ledger.events.catalog import EventKind, LossAccepted, PolicyChanged, Precedence
+from ledger.events.bodies.destination import LossAccepted
+from ledger.events.bodies.policy import PolicyChanged, Precedence
+from ledger.events.catalog import EventKind
 from ledger.plan.holds import Hold, HoldCause
 from ledger.store.changes import Selection
 from ledger.store.ledger import Ledger

@@ -31,7 +31,7 @@ from ledger.core.errors import (
     TamperingError,
     UsageError,
 )
-from ledger.events.catalog import new_event
+from ledger.events.envelope import new_event
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.recorded_runs import BINDING, make_commit, make_plan
 from tests.support.ledgers.tampering import edit

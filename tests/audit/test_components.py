@@ -11,7 +11,7 @@ from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
 from ledger.audit.changes import ChangeFilter
 from ledger.core.schema import parse_schema
-from ledger.events.catalog import SchemaRecorded
+from ledger.events.bodies.destination import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
 from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
 from tests.projections.tags import Tags, claim

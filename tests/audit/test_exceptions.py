@@ -16,7 +16,9 @@ from ledger.audit.changes import ChangeFilter
 from ledger.audit.report import stream_report
 from ledger.audit.verify import verify_binding
 from ledger.core.principal import Principal
-from ledger.events.catalog import ApprovalRules, Body, DeliveryFailed
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.branches import DeliveryFailed
+from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.commit import Policy
 from ledger.store.runs import RunFilter
 from producers.planner.result import Plan

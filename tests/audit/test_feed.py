@@ -11,7 +11,9 @@ import pytest
 from ledger.audit import feed
 from ledger.audit.feed import OperationMessage, RunMessage, iter_feed, split_message
 from ledger.core.principal import Principal
-from ledger.events.catalog import Effect, EventKind, WriteObserved, new_outcome
+from ledger.events.bodies.operations import Effect, WriteObserved
+from ledger.events.catalog import EventKind
+from ledger.events.envelope import new_outcome
 from ledger.plan.coverage import SourceEdit
 from tests.projections.tags import RED, Tags, delete_tags
 from tests.support.ledgers import audit_scenario

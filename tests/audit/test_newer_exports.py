@@ -23,8 +23,11 @@ from ledger.audit.tables import write_table
 from ledger.audit.verify import Check, VerifyReport
 from ledger.core.binding import DestinationBinding
 from ledger.core.principal import Principal
-from ledger.events.catalog import Checkpoint, EventKind, PolicyChanged, Precedence, StoredEvent
+from ledger.events.bodies.destination import Checkpoint
+from ledger.events.bodies.policy import PolicyChanged, Precedence
+from ledger.events.catalog import EventKind
 from ledger.events.chain import GENESIS, event_hash
+from ledger.events.envelope import StoredEvent
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import artifact_digest, plan_checksum
 from ledger.store.ledger import Ledger

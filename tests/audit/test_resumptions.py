@@ -12,7 +12,9 @@ from ledger.audit.changes import ChangeFilter, iter_pages, stream_csv
 from ledger.audit.history import get_blame
 from ledger.cli.history import _print_blame, _print_changes
 from ledger.core.principal import WRITER, Principal
-from ledger.events.catalog import DeliveryStarted, EventKind, Freshness, PlanRefused, RunResumed, RunStarted
+from ledger.events.bodies.branches import DeliveryStarted
+from ledger.events.bodies.runs import Freshness, PlanRefused, RunResumed, RunStarted
+from ledger.events.catalog import EventKind
 from ledger.events.commit import Policy
 from tests.audit.test_changes import ALL, read, read_report, select
 from tests.audit.test_evidence import edit_host, hosts, read_changes, read_report_and_last_row

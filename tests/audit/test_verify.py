@@ -33,21 +33,14 @@ from ledger.audit.verify import (
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError
 from ledger.core.principal import Principal
-from ledger.events.catalog import (
-    EVENT_COLUMNS,
-    ApprovalPolicy,
-    ApprovalRequested,
-    ApprovalRules,
-    Body,
-    Checkpoint,
-    PlanDecided,
-    PolicyChanged,
-    Precedence,
-    RunProposed,
-    StoredEvent,
-)
+from ledger.events.bodies.approvals import ApprovalRequested, PlanDecided
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.branches import RunProposed
+from ledger.events.bodies.destination import Checkpoint
+from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, PolicyChanged, Precedence
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import Policy
+from ledger.events.envelope import EVENT_COLUMNS, StoredEvent
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED, SCENARIO_PLANS, TAG

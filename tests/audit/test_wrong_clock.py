@@ -14,7 +14,7 @@ from ledger.audit.export import export_binding, open_export
 from ledger.audit.verify import verify_binding
 from ledger.core.errors import UsageError
 from ledger.core.principal import Principal
-from ledger.events.catalog import StoredEvent
+from ledger.events.envelope import StoredEvent
 from tests.audit.test_changes import read, read_report, select
 from tests.audit.test_tables import list_messages, verify_as_reader
 from tests.projections.tags import Tags

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from consumers.writer.worker import Worker
-from ledger.events.catalog import PolicyChanged
+from ledger.events.bodies.policy import PolicyChanged
 from ledger.lifecycle.policy_comparison import inherit_policy, list_weaker_settings
 from tests.support.harness.lab import SCHEMA
 from tests.support.harness.pipeline import Pipeline, open_branch

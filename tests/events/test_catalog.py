@@ -10,7 +10,11 @@ import pytest
 from ledger.audit.verify import _REQUIRED_RUN_STATES
 from ledger.cli.replay import summarize_event
 from ledger.cli.runs import STATUS_STYLES
-from ledger.events.catalog import EVENT_KINDS, BranchRemoved, EventKind, EventRole, OutcomeBody, PlanDecided, new_event
+from ledger.events.bodies.approvals import PlanDecided
+from ledger.events.bodies.branches import BranchRemoved
+from ledger.events.bodies.operations import OutcomeBody
+from ledger.events.catalog import EVENT_KINDS, EventKind, EventRole
+from ledger.events.envelope import new_event
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle import approvals, proposals, run_fold
 from ledger.lifecycle.run import OutcomeName
@@ -58,7 +62,9 @@ def test_kind_is_defined(kind: EventKind) -> None:
         "The database takes every `operation.*` event for an outcome, and no other. Change the name or the role."
     )
     if is_outcome:
-        assert definition.body in get_args(OutcomeBody), "Add its body to OutcomeBody in ledger/events/catalog.py."
+        assert definition.body in get_args(OutcomeBody), (
+            "Add its body to OutcomeBody in ledger/events/bodies/operations.py."
+        )
         name = kind.removeprefix("operation.")
         assert name in get_args(OutcomeName), "Add it to OutcomeName, and count it, in ledger/lifecycle/run.py."
 

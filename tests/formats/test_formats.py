@@ -19,7 +19,8 @@ from ledger.audit.projections import verify_projections
 from ledger.audit.verify import verify_binding
 from ledger.database.connections import get_sql_dir, load_migrations
 from ledger.database.migrate import migrate
-from ledger.events.catalog import EVENT_KINDS, ApprovalRequested
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.catalog import EVENT_KINDS
 from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
 from ledger.plan.read import load_plan_artifact, require_applicable
 from ledger.plan.verify import verify_plan

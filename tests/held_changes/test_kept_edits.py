@@ -11,7 +11,7 @@ from ledger.app.reports.drift import check_drift
 from ledger.app.sync.status import get_sync
 from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalRequested
+from ledger.events.bodies.approvals import ApprovalRequested
 from tests.support.harness.network import CABLE, Network, cli, get_request, net
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor

@@ -14,7 +14,7 @@ from ledger.app.settings import load_settings
 from ledger.app.sync.status import get_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalRequested
+from ledger.events.bodies.approvals import ApprovalRequested
 from ledger.events.commit import Policy
 from ledger.lifecycle.kept_objects import Keep
 from producers.planner.triage.earlier_changes import EarlierChanges

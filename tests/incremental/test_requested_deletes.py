@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from ledger.events.catalog import ApprovalRules
+from ledger.events.bodies.policy import ApprovalRules
 from ledger.plan.model import collect_removed
 from producers.planner.deletes import surroundings
 from producers.planner.request import Releases

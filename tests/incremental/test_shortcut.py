@@ -28,8 +28,8 @@ from ledger.app.sync.status import get_sync
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import NewEvent, derive_event_id
 from ledger.events.commit import Policy
+from ledger.events.envelope import NewEvent, derive_event_id
 from producers import sources
 from producers.run_directory import SHORTCUT_FILE
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.rules import Ownership
 from ledger.plan import read_saved_plan
 from producers.errors import PlanRefusedError

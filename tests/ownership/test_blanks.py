@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.plan import read_saved_plan
 from ledger.plan.errors import OwnershipConflictError
 from tests.support.harness.lab import BY_NAME, NAME, Inventory, Lab, is_settled

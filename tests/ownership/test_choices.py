@@ -16,7 +16,8 @@ from ledger.core.errors import ConflictError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError
-from ledger.events.catalog import ChosenValue, ConflictResolved, Precedence
+from ledger.events.bodies.ownership import ChosenValue, ConflictResolved
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.disputes import record_choice
 from tests.ownership.test_renamed_fields import build_schema, change_schema
 from tests.support.harness.lab import Inventory, Lab, is_settled

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalRules, Precedence
+from ledger.events.bodies.policy import ApprovalRules, Precedence
 from ledger.plan import read_saved_plan
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact

@@ -22,7 +22,7 @@ from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.plan.errors import StoppedBeforeStartError
 from producers.planner.result import Plan
 from tests.ownership.model import SOURCES, TAGS, Cell, Cells, Model, put

@@ -6,7 +6,7 @@ import doctest
 
 import pytest
 
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership import rules
 from ledger.ownership.reverts import restore_owners
 from ledger.ownership.rules import Conflict, ObjectOwnership, WriteVerdict

@@ -11,7 +11,7 @@ import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.disputes import record_choice
 from ledger.ownership.rules import ObjectOwnership, find_source_blocking_unlink

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.rules import ObjectOwnership
 from ledger.ownership.transfers import retract_claim, transfer_claim
 from ledger.ownership.unconfirmed import collect_unconfirmed

@@ -13,7 +13,7 @@ import asyncpg
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.events.commit import Policy
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan import read_saved_plan

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from ledger.events.catalog import ApprovalRules
+from ledger.events.bodies.policy import ApprovalRules
 from ledger.plan import read_saved_plan
 from ledger.plan.coverage import compare_coverage
 from producers.errors import PlanningError

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from ledger.events.catalog import ApprovalRules
+from ledger.events.bodies.policy import ApprovalRules
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.plan.changes import PlanContent, build_records, join_records
 from ledger.plan.claims import Claim, ClaimChange

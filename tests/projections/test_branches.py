@@ -11,7 +11,7 @@ import pytest
 from ledger.audit.history import get_blame
 from ledger.audit.state import list_state_changes, list_states
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import SchemaRecorded
+from ledger.events.bodies.destination import SchemaRecorded
 from ledger.plan.canonical import object_key
 from ledger.plan.claims import ClaimChange
 from ledger.store.history import END_OF_LOG

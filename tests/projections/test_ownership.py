@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import TamperingError, UnavailableError
-from ledger.events.catalog import OwnershipTransferred, PolicyChanged, Precedence
+from ledger.events.bodies.ownership import OwnershipTransferred
+from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.ownership.rules import Conflict
 from ledger.plan.claims import ClaimChange
 from ledger.projections.ownership_table import StoredOwnership

@@ -9,7 +9,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ledger.core.errors import Remedy, TamperingError
-from ledger.events.catalog import DeliveryFailed, PlanDecided, PlanSuperseded, StoredEvent
+from ledger.events.bodies.approvals import PlanDecided, PlanSuperseded
+from ledger.events.bodies.branches import DeliveryFailed
+from ledger.events.envelope import StoredEvent
 from ledger.lifecycle.run import Run, RunSummary
 from tests.support.ledgers.events import RUN, EventLog, operation_id
 from tests.support.ledgers.run_documents import fold_run, make_run

@@ -11,7 +11,7 @@ from ledger.app.reports.supply import Supply, ValueStatus, list_values, read_sup
 from ledger.audit.history import Blame, get_blame
 from ledger.audit.lookup import get_node
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import PolicyChanged, Precedence
+from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.describe import SENSITIVE
 from tests.projections.tags import BLUE, RED, Tags, claim, enrich

@@ -9,8 +9,9 @@ import pytest
 from ledger.audit.changes import label_equal_values
 from ledger.audit.history import get_history
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import OwnershipTransferred, new_event
+from ledger.events.bodies.ownership import OwnershipTransferred
 from ledger.events.commit import Policy
+from ledger.events.envelope import new_event
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan import read_saved_plan
 from ledger.plan.describe import format_name

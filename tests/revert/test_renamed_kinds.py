@@ -16,7 +16,8 @@ from ledger.audit.history import get_blame
 from ledger.audit.lookup import find_nodes
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.schema import parse_schema
-from ledger.events.catalog import ApprovalRules, Precedence, SchemaRecorded
+from ledger.events.bodies.destination import SchemaRecorded
+from ledger.events.bodies.policy import ApprovalRules, Precedence
 from ledger.events.commit import Policy
 from ledger.ownership.field_history import FieldHistory
 from ledger.plan.selectors import parse_selector

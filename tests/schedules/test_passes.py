@@ -36,7 +36,7 @@ from ledger.app.sync.status import get_sync, list_syncs
 from ledger.app.tokens import Role, create_token
 from ledger.app.worker.scheduler import PassEnd, Scheduler, run_pass
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalRules
+from ledger.events.bodies.policy import ApprovalRules
 from ledger.store.inbox import CommandListener, InboxQueries
 from ledger.store.syncs import SyncStatus
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule

@@ -13,7 +13,7 @@ import pytest
 from ledger.core.binding import DestinationBinding
 from ledger.database.errors import HEAD_MOVED, CommandRefusedError, IntegrityError, StoreError
 from ledger.database.log import InFlight, Lease, encode_events
-from ledger.events.catalog import NewEvent
+from ledger.events.envelope import NewEvent
 from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
 from tests.store.sql import rolled_back

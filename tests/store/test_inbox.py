@@ -13,7 +13,7 @@ from ledger.core.errors import ApplyLedgerError
 from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError, StoreError
 from ledger.database.log import Lease
-from ledger.events.catalog import PlanCommitted
+from ledger.events.bodies.runs import PlanCommitted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.store.append import WriterStore
 from ledger.store.inbox import CommandListener, StoredCommand

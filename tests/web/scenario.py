@@ -17,7 +17,9 @@ from ledger.audit.checkpoint import publish_checkpoint
 from ledger.audit.keys import KeyFolder
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
-from ledger.events.catalog import OperationFailed, OperationUnknown, PlanRefused, Truncation, new_outcome
+from ledger.events.bodies.operations import OperationFailed, OperationUnknown
+from ledger.events.bodies.runs import PlanRefused, Truncation
+from ledger.events.envelope import new_outcome
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.store.inbox import MessageLocation
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, commit, make_covered_plan, record_audit_scenario, tag

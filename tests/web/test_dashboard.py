@@ -14,7 +14,8 @@ from ledger.app.planning import review_pages
 from ledger.app.tokens import Role
 from ledger.core.errors import Finding, Remedy
 from ledger.core.text import format_duration
-from ledger.events.catalog import OperationFailed, PlanRefused
+from ledger.events.bodies.operations import OperationFailed
+from ledger.events.bodies.runs import PlanRefused
 from ledger.plan.model import RemovedObject
 from ledger.web.dashboard.home import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.rendering import format_datetime_input

@@ -23,7 +23,8 @@ from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
 from ledger.core.errors import ForbiddenError, UsageError
 from ledger.core.principal import Principal
 from ledger.database import errors
-from ledger.events.catalog import EventKind, PlanDecided
+from ledger.events.bodies.approvals import PlanDecided
+from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit, Policy
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.plan import read_saved_plan

@@ -16,7 +16,7 @@ from consumers.writer.settings import Failpoint, WriterHooks
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import ApprovalMissingError, CommandRefusedError
-from ledger.events.catalog import ApprovalRules, Precedence
+from ledger.events.bodies.policy import ApprovalRules, Precedence
 from ledger.events.commit import Policy
 from ledger.plan.errors import StalePlanError
 from producers.planner.result import Plan

@@ -17,8 +17,9 @@ from ledger.app.planning.revert import RevertedRun, save_revert_plan
 from ledger.audit.history import get_blame, get_history
 from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import WriteObserved, new_outcome
+from ledger.events.bodies.operations import WriteObserved
 from ledger.events.commit import Policy
+from ledger.events.envelope import new_outcome
 from ledger.infrahub.errors import DestinationReadError
 from ledger.lifecycle.run import Run, RunSummary
 from scripts.servers.sandbox import FaultAnswer, FaultRule

@@ -10,7 +10,7 @@ import pytest
 
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import ApprovalRules
+from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import StaleDestinationIdError
 from ledger.plan.errors import DeletesNotAllowedError

@@ -14,7 +14,8 @@ from ledger.audit.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError, DecisionForbiddenError
-from ledger.events.catalog import ApprovalRules, EventKind
+from ledger.events.bodies.policy import ApprovalRules
+from ledger.events.catalog import EventKind
 from ledger.lifecycle.approval_rules import AGNOSTIC_HOLD
 from ledger.lifecycle.approvals import Approval
 from ledger.plan.holds import Hold

@@ -11,7 +11,7 @@ import pytest
 from consumers.writer.run import RunOutcome
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.events.commit import Policy
 from ledger.ownership.rules import Ownership
 from ledger.plan.canonical import object_key

@@ -8,7 +8,7 @@ import pytest
 
 from ledger.core.errors import ConfigurationError
 from ledger.core.schema import Attribute, DestinationSchema, Kind, Relationship
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.ownership.precedence import format_precedence_lines, resolve_precedence
 
 

@@ -23,7 +23,8 @@ from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError, Remedy
 from ledger.core.principal import WRITER
 from ledger.database.errors import DestinationFrozenError, LeaseHeldError, StoreError
-from ledger.events.catalog import DeliveryFailed, EventKind, RunProposed
+from ledger.events.bodies.branches import DeliveryFailed, RunProposed
+from ledger.events.catalog import EventKind
 from ledger.events.commit import NAMESPACE, PlanCommit
 from ledger.events.run_state import RunState
 from ledger.infrahub.branches import Branch, BranchClient, ProposedChange

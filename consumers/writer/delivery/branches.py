@@ -39,14 +39,9 @@ from consumers.writer.session import BranchClaimer, WriterSession
 from ledger.core.errors import RefusalError, Remedy, UnavailableError
 from ledger.core.principal import WRITER, Principal
 from ledger.database.errors import LeaseHeldError
-from ledger.events.catalog import (
-    BranchClosed,
-    BranchOpened,
-    EventKind,
-    PlanDecided,
-    PlanSuperseded,
-    ProposalEnded,
-)
+from ledger.events.bodies.approvals import PlanDecided, PlanSuperseded
+from ledger.events.bodies.branches import BranchClosed, BranchOpened, ProposalEnded
+from ledger.events.catalog import EventKind
 from ledger.infrahub.branches import Branch, BranchClient, Merge
 from ledger.lifecycle.held_changes import describe_as_request
 from ledger.lifecycle.proposals import BRANCH_PREFIX

@@ -16,7 +16,7 @@ from consumers.writer.settings import Failpoint
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import format_count
 from ledger.database.errors import DestinationFrozenError, LeaseHeldError, StoreError
-from ledger.events.catalog import BranchRemoved, ProposalWithdrawn
+from ledger.events.bodies.branches import BranchRemoved, ProposalWithdrawn
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.lifecycle.proposals import Proposal, collect_claimed_nodes, describe_branch

@@ -21,7 +21,7 @@ from consumers.writer.recovery.comparison import WriteComparison
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import WriterProgress
 from ledger.database.log import UncheckedWrite
-from ledger.events.catalog import WriteObserved
+from ledger.events.bodies.operations import WriteObserved
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import ResponseCause
 from ledger.plan.read import PlanArtifact

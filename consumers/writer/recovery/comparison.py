@@ -21,7 +21,7 @@ from consumers.writer.history import RunHistory
 from consumers.writer.peer_ids import collect_peer_ids
 from consumers.writer.settings import WriterTimeouts
 from ledger.database.log import UncheckedWrite
-from ledger.events.catalog import Effect, WriteObserved
+from ledger.events.bodies.operations import Effect, WriteObserved
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.mutations import needs_client_id

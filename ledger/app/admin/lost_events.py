@@ -20,7 +20,7 @@ from ledger.app.runs.submit import validate_reason
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, NotFoundError, UnavailableError, UsageError
 from ledger.core.text import join_reasons
-from ledger.events.catalog import LossAccepted
+from ledger.events.bodies.destination import LossAccepted
 from ledger.store.ledger import Ledger
 from ledger.store.lost_events import KnownHead, select_highest
 

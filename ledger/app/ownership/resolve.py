@@ -20,7 +20,8 @@ from ledger.audit.node_view import NodeView
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.models import Position, View
 from ledger.database.log import BindingRow
-from ledger.events.catalog import ChosenValue, ConflictResolved, Precedence
+from ledger.events.bodies.ownership import ChosenValue, ConflictResolved
+from ledger.events.bodies.policy import Precedence
 from ledger.events.commit import SourceName
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.ownership.disputes import collect_disputed_values, has_same_dispute

@@ -17,7 +17,8 @@ from ledger.core.principal import Principal
 from ledger.core.text import with_close_match
 from ledger.database.errors import HEAD_MOVED, StoreError
 from ledger.database.log import BindingRow
-from ledger.events.catalog import OwnershipTransferred, new_event
+from ledger.events.bodies.ownership import OwnershipTransferred
+from ledger.events.envelope import new_event
 from ledger.ownership.rules import Ownership
 from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncTarget

@@ -21,7 +21,7 @@ from ledger.app.runs.submit import Receipt
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import SafeText
 from ledger.core.models import Page, View
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.events.commit import PlanCommit
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldClaim

@@ -15,7 +15,7 @@ from ledger.app.servers import add_server
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DestinationBinding
 from ledger.database.log import UNREGISTERED_ID, BindingRow
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.held_changes import HeldChange, HeldItem

@@ -44,7 +44,7 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundErr
 from ledger.database.connections import Timeouts
 from ledger.database.errors import LostEventsError
 from ledger.database.log import BindingRow
-from ledger.events.catalog import Checkpoint
+from ledger.events.bodies.destination import Checkpoint
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)

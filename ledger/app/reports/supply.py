@@ -22,7 +22,7 @@ from typing import Literal, NamedTuple
 from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
 from ledger.audit.node_view import NodeView
 from ledger.database.log import BindingRow
-from ledger.events.catalog import Precedence
+from ledger.events.bodies.policy import Precedence
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.ownership.precedence import format_precedence_lines
 from ledger.ownership.rules import decide_conflict

@@ -20,7 +20,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.core.errors import ErrorGroup, RefusalError
 from ledger.core.principal import Principal
 from ledger.database.log import UNREGISTERED_ID
-from ledger.events.catalog import ApprovalRequested, PlanSuperseded
+from ledger.events.bodies.approvals import ApprovalRequested, PlanSuperseded
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.destination import InfrahubOpener
 from ledger.store.approvals import ApprovalQueries

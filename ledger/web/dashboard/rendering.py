@@ -26,7 +26,7 @@ from ledger.audit.claims import label_claim
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, format_duration, format_omitted, shorten_text
 from ledger.database.errors import StoreError
-from ledger.events.catalog import strip_doubt
+from ledger.events.bodies.operations import strip_doubt
 from ledger.lifecycle.freezes import Freeze
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.lifecycle.run import label_status

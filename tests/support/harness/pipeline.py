@@ -21,8 +21,10 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
-from ledger.events.catalog import ApprovalPolicy, EventKind, Precedence, StoredEvent
+from ledger.events.bodies.policy import ApprovalPolicy, Precedence
+from ledger.events.catalog import EventKind
 from ledger.events.commit import Delivery, PlanCommit, Policy
+from ledger.events.envelope import StoredEvent
 from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader, open_reader

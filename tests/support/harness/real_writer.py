@@ -14,8 +14,9 @@ from consumers.writer.settings import WriterHooks, WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.principal import Principal
-from ledger.events.catalog import OUTCOME_KINDS, StoredEvent
+from ledger.events.catalog import OUTCOME_KINDS
 from ledger.events.commit import PlanCommit, Policy
+from ledger.events.envelope import StoredEvent
 from ledger.infrahub.destination import DestinationOpener, InfrahubOpener
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation

@@ -14,7 +14,7 @@ import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from ledger.events.catalog import RunResumed
+from ledger.events.bodies.runs import RunResumed
 from ledger.events.commit import Policy
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 from dataclasses import dataclass
 
-from ledger.events.catalog import LossAccepted
+from ledger.events.bodies.destination import LossAccepted
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import connection_to
 

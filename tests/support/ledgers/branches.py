@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ledger.events.catalog import BranchClosed, BranchOpened
+from ledger.events.bodies.branches import BranchClosed, BranchOpened
 from tests.support.ledgers.recorded_runs import Recorder
 
 MERGED_AT = "2026-03-01T12:00:00Z"

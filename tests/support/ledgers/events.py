@@ -8,21 +8,12 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
-from ledger.events.catalog import (
-    Body,
-    OperationApplied,
-    OperationFailed,
-    OperationSkipped,
-    OperationUnknown,
-    PlanCommitted,
-    RunEnded,
-    RunResumed,
-    RunStarted,
-    RunStopped,
-    StoredEvent,
-)
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.operations import OperationApplied, OperationFailed, OperationSkipped, OperationUnknown
+from ledger.events.bodies.runs import PlanCommitted, RunEnded, RunResumed, RunStarted, RunStopped
 from ledger.events.chain import GENESIS, event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
+from ledger.events.envelope import StoredEvent
 from ledger.plan.canonical import canonical_json_bytes
 
 URL = "http://infrahub.example:8000"

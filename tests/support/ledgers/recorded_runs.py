@@ -13,27 +13,19 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.core.principal import Principal
 from ledger.database.log import AppendResult, Lease
-from ledger.events.catalog import (
-    TERMINAL_KINDS,
-    ApprovalRequested,
-    Body,
-    EventKind,
-    Freshness,
-    NewEvent,
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.bodies.base import Body
+from ledger.events.bodies.operations import (
     OperationApplied,
     OperationFailed,
     OperationSkipped,
     OperationUnknown,
     OutcomeBody,
-    PlanRefused,
-    RunEnded,
-    RunResumed,
-    RunStarted,
-    RunStopped,
-    new_event,
-    new_outcome,
 )
+from ledger.events.bodies.runs import Freshness, PlanRefused, RunEnded, RunResumed, RunStarted, RunStopped
+from ledger.events.catalog import TERMINAL_KINDS, EventKind
 from ledger.events.commit import PlanCommit, Policy, commit_id, format_utc
+from ledger.events.envelope import NewEvent, new_event, new_outcome
 from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.plan.coverage import is_changed, summarise_coverage
 from ledger.plan.holds import Hold, HoldCause

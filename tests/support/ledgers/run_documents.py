@@ -6,7 +6,7 @@ import json
 from collections.abc import Iterable
 from typing import Any
 
-from ledger.events.catalog import StoredEvent
+from ledger.events.envelope import StoredEvent
 from ledger.events.loaded import LoadedEvent, parse_body
 from ledger.lifecycle.run import Run
 from ledger.lifecycle.run_fold import apply_event

@@ -13,19 +13,12 @@ import asyncpg
 
 from ledger.core.binding import DestinationBinding
 from ledger.database.log import Lease
-from ledger.events.catalog import (
-    EventKind,
-    NewEvent,
-    OperationApplied,
-    OperationUnknown,
-    RunEnded,
-    RunStarted,
-    RunStopped,
-    new_event,
-    new_outcome,
-)
+from ledger.events.bodies.operations import OperationApplied, OperationUnknown
+from ledger.events.bodies.runs import RunEnded, RunStarted, RunStopped
+from ledger.events.catalog import EventKind
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.events.envelope import NewEvent, new_event, new_outcome
 from ledger.plan.canonical import canonical_json_bytes, canonical_operation_id, object_key
 from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger

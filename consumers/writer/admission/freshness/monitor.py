@@ -23,7 +23,8 @@ from consumers.writer.admission.freshness.writes import WriteCheck
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding, RefusalError
 from ledger.core.schema import DestinationSchema
-from ledger.events.catalog import CheckedWrite, Freshness
+from ledger.events.bodies.operations import CheckedWrite
+from ledger.events.bodies.runs import Freshness
 from ledger.events.commit import FreshnessMode
 from ledger.infrahub.nodes import NodeLookup, NodeReader
 from ledger.plan.model import PlannedOperation

@@ -23,7 +23,8 @@ from typing import Any, NamedTuple
 
 import structlog
 
-from ledger.events.catalog import MAX_BODY_BYTES, CheckedWrite
+from ledger.events.bodies.operations import CheckedWrite
+from ledger.events.envelope import MAX_BODY_BYTES
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.nodes import NodeLookup, ObservedObject, PeerPointer, get_pointers, iter_batches, list_peers
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes

@@ -30,7 +30,8 @@ from ledger.app.worker.notifications.outbox import (
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.principal import SCHEDULER
 from ledger.database.log import BindingRow
-from ledger.events.catalog import EVENT_KINDS, EventKind, StoredEvent
+from ledger.events.catalog import EVENT_KINDS, EventKind
+from ledger.events.envelope import StoredEvent
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
 from ledger.plan.errors import STALE_CODES, OwnershipConflictError

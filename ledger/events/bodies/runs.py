@@ -1,0 +1,94 @@
+"""Define the bodies of the events that commit or refuse a plan, and that start or end its run."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from pydantic import BaseModel, ConfigDict
+
+from ledger.core.errors import Finding
+from ledger.core.principal import ProofFields
+from ledger.events.bodies.base import Body, Detailed
+from ledger.events.commit import FreshnessMode, PlanCommit, Policy
+
+
+class Truncation(BaseModel):
+    """The original length of a truncated list, and the SHA-256 under which ``ledger.detail`` stores the longer list."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    total: int
+    sha256: str
+
+
+class Freshness(BaseModel):
+    """The freshness mode that was in force and the result of its check."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    mode: FreshnessMode
+    result: Literal["fresh", "stale", "unchecked"]
+
+
+class PlanCommitted(Body):
+    """A commit was added to the inbox."""
+
+    commit: PlanCommit
+
+
+class PlanRefused(Detailed, ProofFields):
+    """A run, or the rest of it, was refused. ``actor`` and ``reason`` are set if a resume command was refused."""
+
+    findings: list[Finding]
+    truncation: Truncation | None = None
+    actor: str | None = None
+    reason: str | None = None
+    freshness: Freshness | None = None
+
+
+class RunStarted(Body, ProofFields):
+    """A run passed admission.
+
+    Attributes:
+        base_position: For a run on a branch, the position in the default branch's log from which the run inherits
+            ownership.
+        actor, reason: Set if a resume command started a previously refused run.
+    """
+
+    plan_checksum: str
+    operations_count: int
+    policy: Policy
+    source: str
+    base_position: int | None = None
+    actor: str | None = None
+    reason: str | None = None
+    freshness: Freshness | None = None
+
+
+class RunResumed(Body, ProofFields):
+    """A stopped or interrupted run was resumed."""
+
+    actor: str
+    reason: str
+    from_ordinal: int
+    policy: Policy
+    freshness: Freshness | None = None
+
+
+class RunStopped(Body, ProofFields):
+    """A run was stopped between two operations."""
+
+    actor: str
+    reason: str
+    last_ordinal: int | None
+
+
+class RunEnded(Body):
+    """The body of ``run.applied``, ``run.failed`` and ``run.interrupted``. Counts cover all attempts of the run."""
+
+    applied: int
+    skipped: int
+    not_attempted: int
+    failed_operation: str | None
+    failed_operation_wrote: Literal[False] | None
+    last_ordinal: int | None
