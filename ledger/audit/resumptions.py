@@ -104,10 +104,15 @@ def _is_resumption(event: StartEvent, previous: StartEvent | None) -> bool:
     actor = event.body.get("actor")
     if event.kind not in START_KINDS or not actor:
         return False
-    proof = event.body.get("proof", WRITER.proof)  # Version 0.3.0 recorded none.
-    if actor == WRITER.name and proof == WRITER.proof:
+    if _is_by_writer(event):
         return False
     follows_own_approval = (
         previous is not None and previous.kind == EventKind.PLAN_APPROVED and previous.body.get("actor") == actor
     )
     return not follows_own_approval
+
+
+def _is_by_writer(event: StartEvent) -> bool:
+    """Return whether the writer has resumed a run by itself. Version 0.3.0 recorded no proof, so the name decides."""
+    proof = event.body.get("proof", WRITER.proof)
+    return event.body.get("actor") == WRITER.name and proof == WRITER.proof

@@ -80,7 +80,7 @@ SCHEDULER = Principal(name="scheduler", proof="database_login")
 
 
 class ProofFields(BaseModel):
-    """The fields that accompany the ``actor`` of a body. Version 0.3.0 recorded none of them."""
+    """The fields that accompany the ``actor`` of a body. An old body has none of them."""
 
     proof: Proof | None = Field(default=None, exclude_if=lambda value: value is None)
     via: str | None = Field(default=None, exclude_if=lambda value: value is None)
@@ -101,8 +101,14 @@ def read_principal(body: Mapping[str, Any]) -> Principal:
     name = str(body.get("actor") or "")
     if body.get("proof") is not None:
         return Principal(name=name, proof=body["proof"], via=body.get("via"), subject=body.get("subject"))
+    return _infer_principal(name, body)
 
-    # Version 0.3.0 vouched for an approver, and for a commit through the API or by the scheduler.
+
+def _infer_principal(name: str, body: Mapping[str, Any]) -> Principal:
+    """Return the principal of a body without a ``proof``.
+
+    Version 0.3.0 recorded none, but vouched for an approver, and for a commit through the API or by the scheduler.
+    """
     if body.get("token_id") is not None:
         return Principal(name=name, proof="token", via=body["token_id"])
     if not body.get("authenticated"):

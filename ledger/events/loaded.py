@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import AsyncIterable
-from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
@@ -12,16 +9,11 @@ from pydantic import Field
 
 from ledger.core.errors import TamperingError
 from ledger.core.models import View
-from ledger.events.bodies.base import Body, Detailed
-from ledger.events.bodies.branches import DeliveryFailed
-from ledger.events.bodies.operations import OperationFailed, OperationUnknown
-from ledger.events.bodies.runs import PlanRefused
+from ledger.events.bodies.base import Body
 from ledger.events.catalog import EVENT_KINDS, EventKind, parse_kind
 from ledger.events.details import attach_texts
 from ledger.events.envelope import SCHEMA_VERSION, StoredEvent
-from ledger.plan.describe import list_nested_secrets
-from ledger.plan.masking import mask_early_finding, mask_quotes
-from ledger.plan.records import asserted_fields
+from ledger.events.upcast import mask_early_texts
 
 
 @dataclass(frozen=True, slots=True)
@@ -165,8 +157,8 @@ def count_objects(operation: dict[str, Any]) -> int:
 def parse_body(event: StoredEvent, operation: dict[str, Any] | None = None) -> Body | None:
     """Return the body of an event with its messages, or None if this version cannot read the body.
 
-    Up to version 0.6.0, messages were recorded without masking secrets. To mask the secrets in an outcome's message,
-    pass the decoded plan line as ``operation``. For ``delivery.failed``, use :func:`mask_early_delivery`.
+    To mask the secrets in the message of an old outcome, pass the decoded plan line as ``operation``. See
+    :mod:`ledger.events.upcast`.
 
     Raises:
         TamperingError: The event or its detail was edited.
@@ -177,37 +169,11 @@ def parse_body(event: StoredEvent, operation: dict[str, Any] | None = None) -> B
     try:
         body = attach_texts(EVENT_KINDS[kind].body.model_validate_json(event.body), event.detail)
     except ValueError as exc:
-        if (
-            event.kind == EventKind.PLAN_COMMITTED
-        ):  # The writer refuses an invalid commit, which must block nobody (G10).
+        # The writer refuses an invalid commit, which must block nobody (G10).
+        if event.kind == EventKind.PLAN_COMMITTED:
             return None
         raise build_malformed_error(event, "body") from exc
-    if isinstance(body, Detailed) and body.detail is None:
-        return _mask_early_texts(body, operation or {})
-    return body
-
-
-def _mask_early_texts(body: Body, operation: dict[str, Any]) -> Body:
-    if isinstance(body, PlanRefused):
-        return body.model_copy(update={"findings": [mask_early_finding(finding) for finding in body.findings]})
-    if isinstance(body, OperationFailed | OperationUnknown):
-        return body.model_copy(update={"message": mask_quotes(body.message, asserted_fields(operation).items())})
-    return body
-
-
-async def mask_early_delivery(failure: DeliveryFailed, plan_lines: AsyncIterable[bytes]) -> DeliveryFailed:
-    """Mask the secrets in a ``delivery.failed`` message from version 0.6.0 or earlier.
-
-    The event does not identify an operation, so the message is searched for every secret in the plan.
-    """
-    if failure.detail is not None or failure.message is None:
-        return failure
-    secrets = []
-    async for line in plan_lines:
-        with suppress(ValueError):  # The line was edited, which ``verify`` reports.
-            fields = asserted_fields(json.loads(line))
-            secrets += [(field, value) for field, value in fields.items() if list_nested_secrets({field: value})]
-    return failure.model_copy(update={"message": mask_quotes(failure.message, secrets)})
+    return mask_early_texts(body, operation or {})
 
 
 def build_malformed_error(event: StoredEvent, part: str) -> TamperingError:

@@ -24,12 +24,17 @@ _LEDGER_PREFIX = ";ledger="
 class GroupOffset:
     """An offset of the group, with the ids that Kafka stores as its metadata.
 
-    An offset that an operator has set has neither id. An offset of version 1.0.0rc3 or earlier has no ledger id.
+    An offset that an operator has set has neither id.
     """
 
     offset: int
     topic_id: str
     ledger_id: str
+
+    @property
+    def names_ledger(self) -> bool:
+        """Whether the offset says which ledger has committed it. Offsets up to version 1.0.0rc3 do not."""
+        return bool(self.ledger_id)
 
 
 def encode_metadata(topic_id: str, ledger_id: str) -> str:
@@ -51,7 +56,7 @@ async def fetch_group_offsets(client: AIOKafkaClient, settings: KafkaSettings) -
 def refuse_foreign_offsets(settings: KafkaSettings, offsets: Iterable[GroupOffset], ledger_id: str) -> None:
     """Raise ``ConfigurationError`` if another ledger has committed any of the offsets."""
     for offset in offsets:
-        if offset.ledger_id not in ("", ledger_id):
+        if offset.names_ledger and offset.ledger_id != ledger_id:
             raise ConfigurationError(
                 f"Another ledger reads Kafka topic '{settings.commits_topic}' with the group '{settings.group}'.",
                 next_action="give this installation its own topics and its own group in the [kafka] settings or, "

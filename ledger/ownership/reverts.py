@@ -37,11 +37,11 @@ def restore_owners(
         if owned.owners.get(field) == source and is_still_claimed:
             owned.owners[field] = owner
             owned.set_choice(field, None)  # Otherwise, the next pass would write the chosen value again.
-    if earlier.dropped_by is None or is_new:
+    if earlier.always_restores_orphan or is_new:
         if not owned.claimants:
             owned.orphan_of = earlier.orphan_of
     elif was_claimant and source not in owned.claimants:
-        _undo_mapping(owned, source, earlier.orphan_of, earlier.dropped_by)
+        _undo_mapping(owned, source, earlier.orphan_of, earlier.dropped_by or ())
     if is_new:
         # If the delete had to wait, these fields are unstated, so set_claim() has not given them an owner.
         for field in owned.claims.get(source, Claim()).fields:

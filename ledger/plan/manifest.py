@@ -102,8 +102,7 @@ class SourceRevision(StrictModel):
             It adds up all runs of the plan, so a revision never recurs, even if the same plan is applied again.
         transfers: The number of times that claims were released or transferred from or to the source.
         last_merge: The position at which the last branch was merged on which the source had a run, or None.
-        merges: The number of such merges. Plans up to version 0.4.0 use it instead of ``last_merge``.
-            Later plans have 0.
+        merges: The number of such merges. It is 0 unless :attr:`counts_merges`.
     """
 
     last_plan: Sha256Hex | None = None
@@ -111,6 +110,11 @@ class SourceRevision(StrictModel):
     transfers: int = Field(default=0, ge=0)
     last_merge: int | None = Field(default=None, gt=0, exclude_if=lambda value: value is None)
     merges: int = Field(default=0, ge=0)
+
+    @property
+    def counts_merges(self) -> bool:
+        """Whether the revision has ``merges`` instead of ``last_merge``, as in plans up to version 0.4.0."""
+        return self.merges > 0
 
 
 class ServerRecord(StrictModel):

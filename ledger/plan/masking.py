@@ -21,14 +21,12 @@ from typing import Any, Self, TypeVar, cast
 
 from pydantic import BaseModel
 
-from ledger.core.errors import Finding
 from ledger.core.models import View
 from ledger.core.text import escape_text
 from ledger.plan.describe import (
     SENSITIVE,
     has_peers,
     list_nested_secrets,
-    looks_secret,
     mask_fields,
     mask_identity,
     mask_value,
@@ -41,10 +39,6 @@ _PIECE_LENGTH = 8
 
 _MAX_TEXT_LENGTH = 200_000
 """The rest of a text is dropped, so that a huge response does not hold up the writer."""
-
-_CHECKED_FIELD = re.compile(r'(?:field ")?(\w+)"? of ')
-_JSON_STRING = re.compile(r'"((?:[^"\\…]|\\.)*)["…]')
-_JSON_MEMBER = re.compile(rf'"([^"\\]+)": {_JSON_STRING.pattern}')
 
 
 class Maskable(View):
@@ -169,23 +163,3 @@ def _find_quotes(text: str, spellings: Iterable[str]) -> set[int]:
 def _iter_pieces(text: str) -> Iterator[str]:
     for start in range(len(text) - _PIECE_LENGTH + 1):
         yield text[start : start + _PIECE_LENGTH]
-
-
-def mask_early_finding(finding: Finding) -> Finding:
-    """Mask the texts that a finding of version 0.6.0 or earlier quotes. Later ones are masked when they are made."""
-    subject = _CHECKED_FIELD.match(finding.checked)  # Their wording can no longer change.
-    if subject is None:
-        return finding
-    field = subject[1]
-
-    def mask(quote: re.Match[str]) -> str:
-        is_secret = quote[1] != field and looks_secret(field, quote[1])
-        return SENSITIVE if is_secret else quote[0]
-
-    def mask_member(member: re.Match[str]) -> str:
-        return f'"{member[1]}": "{SENSITIVE}"' if looks_secret(member[1], member[2]) else member[0]
-
-    texts = {}
-    for name in ("message", "expected", "found"):
-        texts[name] = _JSON_MEMBER.sub(mask_member, _JSON_STRING.sub(mask, getattr(finding, name)))
-    return finding.model_copy(update=texts)

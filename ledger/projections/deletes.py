@@ -162,8 +162,7 @@ def _build_unlink_row(outcome: Outcome, last: FieldWriteRow, removed: Collection
 def _encode_authors(outcome: Outcome, deleted_ids: Iterable[str]) -> str | None:
     """Return who has deleted some objects of a cascade in the source, as JSON text, or None if that is not known."""
     coverage = outcome.coverage or {}
-    if "cascade_edits" not in coverage:
-        # A plan up to version 0.9.0 has one list for its whole cascade, and must fold as it always did.
+    if not outcome.lists_cascade_authors:
         return encode_source_edits(coverage)
 
     edits = []

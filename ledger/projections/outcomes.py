@@ -117,6 +117,14 @@ class Outcome:
     unchanged_fields: Sequence[str] = ()
     is_adopted: bool = False
 
+    @property
+    def lists_cascade_authors(self) -> bool:
+        """Whether the plan says who has deleted each object of a cascade in the source.
+
+        A plan up to version 0.9.0 has one list for its whole cascade, and must fold as it always did.
+        """
+        return "cascade_edits" in (self.coverage or {})
+
     def build_row(
         self,
         node_id: str,

@@ -29,9 +29,9 @@ from ledger.events.loaded import (
     PlannedChanges,
     build_malformed_error,
     count_objects,
-    mask_early_delivery,
     parse_body,
 )
+from ledger.events.upcast import mask_early_delivery
 from ledger.lifecycle.request_labels import ChangeCounter
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine

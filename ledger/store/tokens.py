@@ -58,8 +58,14 @@ class StoredToken:
         """Whether the token is valid, or else why it is not."""
         if self.active:
             return "active"
-        # To free the name of an expired token, versions up to 0.8.0 marked it as revoked at its expiry.
-        return "expired" if self.revoked_at in (None, self.expires_at) else "revoked"
+        if self.revoked_at is None or self.is_revoked_by_expiry:
+            return "expired"
+        return "revoked"
+
+    @property
+    def is_revoked_by_expiry(self) -> bool:
+        """Whether the token was marked as revoked at its expiry. Versions up to 0.8.0 did that to free its name."""
+        return self.revoked_at is not None and self.revoked_at == self.expires_at
 
 
 class TokenQueries:

@@ -404,7 +404,7 @@ class LinkMapper:
         link_values = [f"{link_field.value} or {spelling.value}" for spelling in spellings]
         if links[-1].column.many:
             # No filter tells whether a list has exactly one peer that fits, so those rows share an unused placeholder.
-            # Release 0.4.0 did not read the list.
+            # The former spellings did not read the list.
             current = Spelling(Expression(f"'global' if {link_field.value} else {spellings[0].value}"))
             link_values[1:] = [f"{column.name} or {spelling.value}" for spelling in spellings]
             spellings = [current, *(replace(spelling, is_former=True) for spelling in spellings)]

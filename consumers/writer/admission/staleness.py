@@ -78,7 +78,7 @@ async def check_staleness(
     is_same_destination = planned_binding is not None and any(planned_binding.same_as(name) for name in bindings)
     if planned is not None and is_same_destination:
         current = await ledger.sources.get_revision(binding_id, source, without_run=manifest.run_id)
-        if planned.merges:  # Version 0.4.0 or an earlier one has made the plan.
+        if planned.counts_merges:
             merges = await ledger.sources.count_merges(binding_id, source)
             current = current.model_copy(update={"merges": merges, "last_merge": None})
         if current == planned:

@@ -20,7 +20,12 @@ class Body(BaseModel):
 class Detailed(Body):
     """A body whose messages may quote data values.
 
-    Since 0.7.0, the messages are stored in the table ``ledger.detail``, and the field ``detail`` holds their SHA-256.
+    The messages are stored in the table ``ledger.detail``, and the field ``detail`` holds their SHA-256.
     """
 
     detail: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$", exclude_if=lambda value: value is None)
+
+    @property
+    def has_unmasked_texts(self) -> bool:
+        """Whether a recorded body contains its messages itself, with any secrets, as up to version 0.6.0."""
+        return self.detail is None
