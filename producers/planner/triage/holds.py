@@ -1,0 +1,148 @@
+"""Collect every reason why a change must wait for a person: the guards, the earlier stages and the approval rules."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+from ledger.lifecycle.approval_rules import (
+    AGNOSTIC_HOLD,
+    find_agnostic_targets,
+    match_approval_rules,
+)
+from ledger.lifecycle.kept_objects import match_undecided
+from ledger.plan.changes import Change, PlanContent
+from ledger.plan.holds import Hold
+from ledger.plan.ids import TargetId
+from ledger.plan.split import find_dependents
+from producers.planner.model import ComputedPlan, PlanningContext
+from producers.planner.triage.adopted import hold_adopted_deletes
+from producers.planner.triage.earlier_changes import EarlierChanges, find_lasting_holds
+from producers.planner.triage.entered_values import hold_entered_values
+from producers.planner.triage.exemptions import hold_parts_of_dropped_objects
+from producers.planner.triage.guards import find_guard_holds
+from producers.planner.triage.mass_deletes import hold_mass_deletes
+from producers.planner.triage.mass_loss import hold_lost_values
+from producers.planner.triage.parts import PlanPart
+from producers.planner.triage.standing_request import StandingRequest
+from producers.planner.triage.wanted import WantedPlan
+
+Holds = Mapping[TargetId, list[Hold]]
+
+
+def add_holds(content: PlanContent, holds: Holds) -> PlanContent:
+    """Return the plan with each change's holds attached to the change."""
+    if not holds:
+        return content
+    return replace(content, changes=[replace(change, holds=holds.get(change.target, ())) for change in content.changes])
+
+
+def hold_dependent_releases(content: PlanContent, holds: Holds) -> Holds:
+    """Give a release that starts a grace period the holds of the release that it depends on, unless it has its own.
+
+    A rejection covers only the releases that have a hold. The cable of a switch whose release was rejected would
+    otherwise start its grace period as soon as the switch returns, and then be deleted without anybody's decision.
+    """
+    releases = {change.target for change in content.changes if change.starts_grace_period}
+    extended = dict(holds)
+    for dependent, held in find_dependents(content.changes, releases.intersection(holds)).items():
+        if dependent in releases:
+            extended.setdefault(dependent, holds[held])
+    return extended
+
+
+def find_holds(
+    wanted: WantedPlan, earlier: EarlierChanges, content: PlanContent, standing: StandingRequest | None = None
+) -> tuple[Holds, Holds]:
+    """Return the holds in force, and the holds that an option waives. Some belong to changes that are skipped."""
+    context = wanted.context
+    stage_holds = list(_collect_stage_holds(context, wanted.computed))
+    stage_holds += hold_adopted_deletes(context, content)
+    stage_holds += hold_entered_values(content)
+    holds = [
+        *hold_mass_deletes(wanted, content),
+        *hold_lost_values(context, wanted.computed, content, wanted.losses, wanted.kept.accepted),
+        *find_guard_holds(context, content),
+        *stage_holds,
+        *_find_rule_holds(wanted, content, standing),
+        *hold_parts_of_dropped_objects(wanted, content),
+    ]
+    if context.ledger.deliver == "proposed_change":
+        agnostic = find_agnostic_targets(content.changes, context.schema)
+        holds += [(target, AGNOSTIC_HOLD) for target in agnostic]
+    holds += find_lasting_holds(wanted, earlier, new_holds=holds)
+
+    # The stages have considered the options. ``--prune`` confirms no delete of adopted nodes or entered values.
+    unwaivable = set(stage_holds)
+    in_force, waived = defaultdict(list), defaultdict(list)
+    for target, hold in holds:
+        if context.options.waives(hold.cause) and (target, hold) not in unwaivable:
+            waived[target].append(hold)
+        else:
+            in_force[target].append(hold)
+    return in_force, waived
+
+
+def record_waivers(part: PlanPart, waived: Holds) -> PlanPart:
+    """Record the waived mass-loss holds for auditors. ``--prune`` is routine, and is recorded separately."""
+    holds: set[Hold] = set()
+    for change in part.content.changes:
+        holds.update(hold for hold in waived.get(change.target, ()) if hold.cause == "mass_delete")
+    return replace(part, waived=sorted(holds, key=lambda hold: hold.reason))
+
+
+def _collect_stage_holds(context: PlanningContext, computed: ComputedPlan) -> list[tuple[TargetId, Hold]]:
+    """Return the holds that the stages of the pipeline have recorded for rows and nodes."""
+    by_record, by_node = computed.holds.writes, computed.holds.deletes
+    holds = {draft.operation.target: by_record[draft.record] for draft in computed.drafts if draft.record in by_record}
+    # A rename that cannot be written is only a claim. That claim would still tie the row to the node for good.
+    for claim in computed.claims or ():
+        row = computed.matches.get_row(claim.node)
+        if row is None or row.record not in by_record:
+            continue
+        if by_record[row.record].cause == "reassigned_ids":
+            holds.setdefault(claim.node, by_record[row.record])
+    for claim in computed.claims or ():
+        if claim.node in computed.holds.releases and context.claims.is_release(claim):
+            holds.setdefault(claim.node, computed.holds.releases[claim.node])
+    for operation in computed.operations:
+        for removed in operation.cascade or ():
+            if removed.id in by_node:
+                holds.setdefault(operation.target, by_node[removed.id])
+    return list(holds.items())
+
+
+def _find_rule_holds(
+    wanted: WantedPlan, content: PlanContent, standing: StandingRequest | None
+) -> list[tuple[TargetId, Hold]]:
+    """Check the changes of a standing request separately from later changes, as the writer does with their plans."""
+    if standing is None:
+        return _match_rules(wanted, content.changes)
+    waiting = standing.targets
+    requested = [change for change in content.changes if change.target in standing.requested]
+    postponed = [change for change in content.changes if change.target in standing.postponed]
+    others = [change for change in content.changes if change.target not in waiting]
+    holds = _match_rules(wanted, requested)
+    if standing.run_id in wanted.context.ledger.decisions.partial_requests:
+        # The others may be the rest of the same bulk change, which ``--only`` must not bring below ``more_than``.
+        return holds + _match_rules(wanted, others, postponed + requested)
+    return holds + _match_rules(wanted, others, postponed, requested)
+
+
+def _match_rules(
+    wanted: WantedPlan,
+    changes: Sequence[Change],
+    postponed: Sequence[Change] = (),
+    requested: Sequence[Change] = (),
+) -> list[tuple[TargetId, Hold]]:
+    ledger, schema = wanted.context.ledger, wanted.context.schema
+    matches = wanted.kept.objects.match_deletes(changes, schema)
+    matches |= match_undecided(wanted.kept.asked_again, changes)
+    matches |= match_approval_rules(
+        changes, schema, ledger.approval, ledger.max_deletes, postponed=postponed, requested=requested
+    )
+    holds = []
+    for hold, targets in matches.items():
+        holds += [(target, hold) for target in targets]
+    return holds
