@@ -1,4 +1,13 @@
-"""Define the planner's input: the user's options, the state of the ledger, and a callback that reports progress."""
+"""Define the planner's input: the user's options, the state of the ledger, and a callback that reports progress.
+
+To add an input of the planner:
+
+1. Add the field to :class:`LedgerState`, or to ``Decisions`` if it is about requests. Read it in
+   ``ledger/app/producer_backend/state.py``. ``ledger/app/producer_backend/messages.py`` carries it to other hosts.
+2. If the input can change without an event being recorded, add it to ``_Revisions`` in ``ledger/app/sync/shortcut.py``
+   and compare it there. Otherwise passes miss the change until the daily full read.
+3. In ``tests/incremental/test_planner_inputs.py``, list the input under the check that detects when it changes.
+"""
 
 from __future__ import annotations
 

@@ -25,6 +25,15 @@ The returned source can have these optional attributes and methods:
 - ``close()`` is called after the last read.
 
 The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.
+
+To add a built-in source:
+
+1. In this package, write a class that takes ``settings`` and ``base_directory``, and has the methods
+   ``count(endpoint)`` and ``rows(endpoint)``. The simplest examples are in ``files``, and the sources for paginated
+   APIs are in ``rest``. If ``rows`` cannot read every row, it must raise an error instead of ending early. Otherwise,
+   the missing rows look deleted.
+2. Add the class to ``BUILT_IN_SOURCES``.
+3. Test the source in ``tests/sources``, and describe its settings in ``docs/reference/sources.md``.
 """
 
 from __future__ import annotations

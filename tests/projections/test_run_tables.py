@@ -22,7 +22,7 @@ NOT_STORED = {
 def test_every_field_of_a_run_is_stored_or_filled_in_when_it_is_read() -> None:
     unstored = Run.model_fields.keys() - _COLUMNS - _DETAILS
 
-    assert unstored == NOT_STORED, "See 'Add a field to a run' in docs/development/architecture.md."
+    assert unstored == NOT_STORED, "See 'To add a field to a run' in ledger/lifecycle/run.py."
 
 
 async def test_table_has_a_column_for_every_value_of_a_row(private_dsns: dict[str, str]) -> None:

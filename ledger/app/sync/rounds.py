@@ -206,7 +206,7 @@ class PassReport:
 
     @property
     def _has_failed_write(self) -> bool | None:
-        """Whether a write is still failing, or None if the pass has ended too early to tell."""
+        """Whether a write is still failing, or None if the pass has ended badly and so cannot tell."""
         if self.last.plan.skips_failed_write:
             return True
         return False if self.exit_code in _GOOD_ENDINGS else None
