@@ -18,18 +18,13 @@ from benchmarks.server import open_connection
 from ledger.core.binding import DestinationBinding
 from ledger.database.embedded import Dsns
 from ledger.database.log import AppendResult, Lease
-from ledger.events.catalog import (
-    ApprovalRequested,
-    EventKind,
-    OperationApplied,
-    RunEnded,
-    RunStarted,
-    StoredEvent,
-    new_event,
-    new_outcome,
-)
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.bodies.operations import OperationApplied
+from ledger.events.bodies.runs import RunEnded, RunStarted
+from ledger.events.catalog import EventKind
 from ledger.events.chain import event_hash
 from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.events.envelope import StoredEvent, new_event, new_outcome
 from ledger.plan.canonical import canonical_json_bytes, object_key
 from ledger.plan.claims import Claim, ClaimChange, HeldLoss, summarise_claims
 from ledger.plan.coverage import CoverageLine, MappingEntry, Providers, summarise_coverage
@@ -37,8 +32,8 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import artifact_digest, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
+from ledger.store.append import WriterStore
 from ledger.store.ledger import Ledger
-from ledger.store.writer import WriterStore
 from tests.support.plans.operations import create, one
 
 KIND = "DcimDeviceType"

@@ -14,7 +14,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from ledger.events.catalog import CheckedWrite, EventKind, LinkedWrite, OperationApplied
+from ledger.events.bodies.operations import CheckedWrite, LinkedWrite, OperationApplied
+from ledger.events.catalog import EventKind
 from ledger.events.loaded import LoadedEvent
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import format_name
@@ -115,6 +116,14 @@ class Outcome:
     check: CheckedWrite
     unchanged_fields: Sequence[str] = ()
     is_adopted: bool = False
+
+    @property
+    def lists_cascade_authors(self) -> bool:
+        """Whether the plan says who has deleted each object of a cascade in the source.
+
+        A plan up to version 0.9.0 has one list for its whole cascade, and must fold as it always did.
+        """
+        return "cascade_edits" in (self.coverage or {})
 
     def build_row(
         self,

@@ -18,17 +18,20 @@ from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
 from ledger.database.log import BindingQueries, EventQueries, load_details, parse_event
 from ledger.database.plans import PlanQueries
-from ledger.events.catalog import EVENT_COLUMNS, ApprovalRequested, DeliveryFailed, EventKind, StoredEvent
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.bodies.branches import DeliveryFailed
+from ledger.events.catalog import EventKind
 from ledger.events.chain import GENESIS
+from ledger.events.envelope import EVENT_COLUMNS, StoredEvent
 from ledger.events.loaded import (
     LoadedEvent,
     PlanLines,
     PlannedChanges,
     build_malformed_error,
     count_objects,
-    mask_early_delivery,
     parse_body,
 )
+from ledger.events.upcast import mask_early_delivery
 from ledger.lifecycle.request_labels import ChangeCounter
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
