@@ -1,6 +1,6 @@
 """The commands that check the ledger and produce evidence for auditors.
 
-- ``verify`` checks that nobody has altered the ledger.
+- ``verify`` checks the log, and compares it with the tables and with signed checkpoints.
 - ``checkpoint`` signs the hash of the latest event, so that later tampering can be detected.
 - ``export`` copies the event log and the plans to a folder, for use without the database.
 - ``rebuild`` recomputes the tables that are derived from the event log.
@@ -70,9 +70,10 @@ def verify(
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Check that nobody has altered the audit log, and that the ledger's tables, such as the list of runs, match it.
+    """Check that the audit log is intact, and that the ledger's tables, such as the list of runs, match it.
 
-    The exit code is 9 if anything was altered.
+    The exit code is 9 if a check fails. Only a signed checkpoint reveals that the database's owner has rewritten the
+    log, so pass one with --checkpoint and --key.
     """
     allow_only(context, "--export", "--key", "--checkpoint", "--log-only", "--accept-unsigned")
     require_with(context, "--accept-unsigned", "--export")
