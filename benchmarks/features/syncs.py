@@ -13,6 +13,9 @@ from benchmarks.features.model import Cost, expect, expect_at_least, expect_text
 from benchmarks.features.sources import DEVICE
 from benchmarks.worker import Worker, start_worker
 
+_MAX_SMALL_RUNS = 200
+"""One for each device would take an hour at 100,000 objects."""
+
 
 def time_unchanged_pass(installation: Installation, source: str = "netbox", options: str = "") -> Cost:
     """Time a pass that must find nothing to do."""
@@ -221,7 +224,8 @@ class Python(Group):
     @feature("Python: plan and apply, of many small runs")
     def small_runs(self) -> Cost:
         shape = self.sources.shape
-        return self._time_calls("small-runs", str(shape.sites * shape.devices))
+        count = min(shape.sites * shape.devices, _MAX_SMALL_RUNS)
+        return self._time_calls("small-runs", str(count))
 
     @feature("Python: blame")
     def blame(self) -> Cost:
