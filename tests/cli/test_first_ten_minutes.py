@@ -13,6 +13,7 @@ FILES = {"json": "data/tags.jsonl", "yaml": "config.yml"}
 
 def test_tutorial_prints_what_it_shows(cli, private_cli_database):
     (cli.folder / "data").mkdir()
+    cli.variables["LOGNAME"] = "ada"
 
     with start_sandbox(cli, private_cli_database) as newcomer:
         reader = Reader(newcomer)

@@ -28,9 +28,9 @@ _OMISSION = re.compile(r"\.\.\.|(?<=  run )\S+")  # Each run has another ID.
 _RUN_ID = re.compile(r"\d{8}T\d{4}-[0-9a-f]{8}")
 _CHECKSUM = re.compile(r"(?<=--expected-checksum )[0-9a-f]+")
 _PLACEHOLDER = re.compile(r"\b(RUN|CHECKSUM|TOKEN)\b")
-_VARYING = re.compile(rf"{_RUN_ID.pattern}|\d{{4}}-\d\d-\d\dT[\d:]+Z|[0-9a-f]+…|ada(?= \(unverified)")
-"""Run ids, times, shortened checksums and the user's name."""
-_EXIT_CODES = {"  waiting  ": 7, "  refused  ": 3}
+_VARYING = re.compile(rf"{_RUN_ID.pattern}|\d{{4}}-\d\d-\d\dT[\d:]+Z|[0-9a-f]+…")
+"""Run ids, times and shortened checksums."""
+_EXIT_CODES = {"  waiting  run ": 7, "  refused  run ": 3}
 
 
 @contextmanager
