@@ -1,6 +1,6 @@
 """The commands that check the ledger and produce evidence for auditors.
 
-- ``verify`` checks that nobody has altered the ledger.
+- ``verify`` checks the log, and compares it with the tables and with signed checkpoints.
 - ``checkpoint`` signs the hash of the latest event, so that later tampering can be detected.
 - ``export`` copies the event log and the plans to a folder, for use without the database.
 - ``rebuild`` recomputes the tables that are derived from the event log.
@@ -27,7 +27,7 @@ from ledger.cli.output import OutputFormat, print_line, print_next, print_warnin
 from ledger.core.binding import DEFAULT_BRANCH
 from ledger.core.exit_codes import ExitCode
 from ledger.core.text import format_count, format_omitted
-from ledger.events.catalog import Checkpoint
+from ledger.events.bodies.destination import Checkpoint
 
 KeyName = Annotated[str, typer.Argument(metavar="NAME", help="The key's name: letters, digits, '.', '-' and '_'.")]
 
@@ -70,9 +70,10 @@ def verify(
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
 ) -> int:
-    """Check that nobody has altered the audit log, and that the ledger's tables, such as the list of runs, match it.
+    """Check that the audit log is intact, and that the ledger's tables, such as the list of runs, match it.
 
-    The exit code is 9 if anything was altered.
+    The exit code is 9 if a check fails. Only a signed checkpoint reveals that the database's owner has rewritten the
+    log, so pass one with --checkpoint and --key.
     """
     allow_only(context, "--export", "--key", "--checkpoint", "--log-only", "--accept-unsigned")
     require_with(context, "--accept-unsigned", "--export")

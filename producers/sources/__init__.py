@@ -16,7 +16,7 @@ The returned source can have these optional attributes and methods:
 - ``YIELDS_TEXT = True`` tells the planner to parse strings like CSV cells. For example, commas separate the items of a
   list.
 - ``incomplete_read`` is a message that explains why rows may be missing. If it is set after the last read, deletes wait
-  for approval.
+  for confirmation.
 - ``list_endpoints()`` returns the names of all endpoints, so that the ``doctor`` command can report unmapped endpoints.
 - ``read_revision(endpoints)`` returns a string that changes whenever the rows of those endpoints may have changed. It
   returns None if the source cannot tell. A sync uses the string to avoid reading unchanged data, so the method must be
@@ -25,6 +25,15 @@ The returned source can have these optional attributes and methods:
 - ``close()`` is called after the last read.
 
 The adapters of infrahub-sync are not plug-ins. :mod:`producers.sources.bridge` runs them.
+
+To add a built-in source:
+
+1. In this package, write a class that takes ``settings`` and ``base_directory``, and has the methods
+   ``count(endpoint)`` and ``rows(endpoint)``. The simplest examples are in ``files``, and the sources for paginated
+   APIs are in ``rest``. If ``rows`` cannot read every row, it must raise an error instead of ending early. Otherwise,
+   the missing rows look deleted.
+2. Add the class to ``BUILT_IN_SOURCES``.
+3. Test the source in ``tests/sources``, and describe its settings in ``docs/reference/sources.md``.
 """
 
 from __future__ import annotations

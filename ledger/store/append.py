@@ -1,4 +1,4 @@
-"""Give the writer a dedicated database connection for holding leases and appending events.
+"""Append events under a lease, and claim, renew and release that lease, on the writer's own database connection.
 
 A *lease* is the exclusive, expiring right to write to one Infrahub branch. The database refuses events from a writer
 that has lost its lease. This protection is called *fencing*.
@@ -31,7 +31,8 @@ from ledger.database.connections import (
 )
 from ledger.database.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
 from ledger.database.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
-from ledger.events.catalog import NewEvent, WriterOpened, new_event
+from ledger.events.bodies.destination import WriterOpened
+from ledger.events.envelope import NewEvent, new_event
 from ledger.store.inbox import CommandState
 from ledger.store.lost_events import KnownHead
 
