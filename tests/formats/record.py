@@ -96,9 +96,7 @@ def record(folder: Path) -> None:
         mock.patch("socket.gethostname", return_value="worker.example"),
     ):
         cli = CommandLine(Path(temporary), sandbox, "main", Path(temporary), variables)
-        run_dir = play_scenario(cli, dsns["admin"])
-        for name in ("plan", "A"):  # The checksum covers nothing else, and run.json has paths of this machine.
-            shutil.copytree(run_dir / name, folder / "runs" / run_dir.name / name)
+        play_scenario(cli, dsns["admin"], folder / "runs")
         save_evidence(cli, folder)
         cli.expect(ExitCode.DONE, "rebuild")
     save_database(server, dsns["admin"], folder)

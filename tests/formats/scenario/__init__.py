@@ -6,6 +6,7 @@ To cover a new kind or key, write a step in one of this package's modules, and c
 from __future__ import annotations
 
 import asyncio
+import shutil
 from pathlib import Path
 
 from ledger.core.exit_codes import ExitCode
@@ -13,9 +14,12 @@ from tests.formats.scenario import approvals, confirmations, operations, writes
 from tests.support.harness.cli import CommandLine
 
 
-def play_scenario(cli: CommandLine, admin_dsn: str) -> Path:
-    """Play all steps. Return the directory of a plan with a step, a clear and a delete."""
+def play_scenario(cli: CommandLine, admin_dsn: str, saved_runs: Path) -> None:
+    """Play all steps. Copy one plan to ``saved_runs``, before a later step makes its directory expire."""
     run_dir = writes.apply_plans(cli)
+    for name in ("plan", "A"):  # The checksum covers nothing else, and run.json has paths of this machine.
+        shutil.copytree(run_dir / name, saved_runs / run_dir.name / name)
+
     operations.freeze_and_pause(cli)
     asyncio.run(operations.freeze_under_slow_clock(cli, admin_dsn))
     writes.interrupt_runs(cli)
@@ -41,4 +45,3 @@ def play_scenario(cli: CommandLine, admin_dsn: str) -> Path:
     operations.lose_events(cli, admin_dsn)
     writes.rename_kind(cli)
     cli.expect(ExitCode.DONE, "ownership", "transfer", "tags", "labels", "--yes", "--branch", "main")
-    return run_dir

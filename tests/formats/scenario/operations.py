@@ -53,7 +53,7 @@ async def fail_scheduled_sync(cli: CommandLine) -> None:
     cli.expect(ExitCode.DONE, "sync", "--config-file", config_file, "--yes")
     rows_file = cli.folder / "rows/lockers.jsonl"
     settings_file = cli.folder / "lockers.toml"
-    settings_file.write_text(f'[[sync]]\nname = "lockers"\nconfig_file = "{config_file}"\nschedule = "@yearly"\n')
+    settings_file.write_text(f'[[sync]]\nname = "lockers"\nconfig_file = "{config_file}"\nschedule = "@daily"\n')
 
     def trigger(reason: str) -> None:
         cli.expect(ExitCode.DONE, "--config", str(settings_file), "syncs", "trigger", "lockers", "--reason", reason)
