@@ -275,9 +275,9 @@ async def test_recorded_manual_edits_were_overwritten_or_kept_by_a_person(rc4: L
 
 
 async def test_recorded_pass_names_the_edit_without_a_baseline(rc4: Ledger) -> None:
-    [edited] = [item for source, item in await rc4.syncs.list_edited_objects(1) if source == "desks"]
+    [edited] = [item for source, item in await rc4.syncs.list_edited_objects(1) if source == "office"]
 
-    assert edited.identity == {"name": "desk-3"}
+    assert edited.identity == {"name": "phone-1"}
     assert edited.fields == ["description"]
 
 

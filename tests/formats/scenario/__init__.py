@@ -29,6 +29,7 @@ def play_scenario(cli: CommandLine, admin_dsn: str, saved_runs: Path) -> None:
     asyncio.run(operations.fail_scheduled_sync(cli))
 
     confirmations.decide_on_manual_edits(cli)
+    confirmations.fill_in_empty_field(cli)
     confirmations.delete_entered_value(cli)
     confirmations.reject_mass_delete(cli)
     confirmations.find_deleted_tag(cli)

@@ -1,16 +1,16 @@
-"""The steps of the scenario in which a safety check holds a change. No approval rule may apply yet."""
+"""The steps of the scenario about manual edits and safety checks. No approval rule may apply yet."""
 
 from __future__ import annotations
 
 from ledger.core.exit_codes import ExitCode
-from tests.formats.scenario.lab import find_node_id, find_waiting_run, sync_switches, write_tags
+from tests.formats.scenario.lab import DESTINATION, find_node_id, find_waiting_run, sync_switches, write_tags
 from tests.support.harness.cli import CommandLine
+from tests.support.plans.planning import entry, mapped, write_config
 
 
 def decide_on_manual_edits(cli: CommandLine) -> None:
-    """Without ``on_drift``, overwrite one manual edit and keep another. A third is in a field that has no baseline."""
-    cli.sandbox.store.create("LabTag", {"name": "desk-3", "description": "filled in"})
-    config_file = write_tags(cli, "desks", {"desk-1": "synced", "desk-2": "synced", "desk-3": None})
+    """Without ``on_drift``, overwrite one manual edit and keep another."""
+    config_file = write_tags(cli, "desks", {"desk-1": "synced", "desk-2": "synced"})
     sync = ("sync", "--config-file", config_file, "--yes")
     cli.expect(ExitCode.DONE, *sync)
 
@@ -22,6 +22,19 @@ def decide_on_manual_edits(cli: CommandLine) -> None:
     cli.expect(ExitCode.APPROVAL_MISSING, *sync)
     cli.expect(ExitCode.DONE, "reject", find_waiting_run(cli), "--reason", "an emergency edit")
     cli.expect(ExitCode.DONE, *sync)
+
+
+def fill_in_empty_field(cli: CommandLine) -> None:
+    """Fill in a field that only one of a kind's two entries maps. The summary of the pass has ``edited_objects``."""
+    mapping = [
+        entry("LabDevice", "phones", ["name"], mapped("name"), mapped("description")),
+        entry("LabDevice", "printers", ["name"], mapped("name")),
+    ]
+    tables = {"phones": [{"name": "phone-1", "description": None}], "printers": [{"name": "printer-1"}]}
+    write_config(cli.folder, tables, mapping, name="office", destination=DESTINATION)
+    cli.expect(ExitCode.DONE, "sync", "--config-file", "office.yml", "--yes")
+    cli.sandbox.store.update(find_node_id(cli, "phone-1"), {"description": "filled in"})
+    cli.expect(ExitCode.DONE, "sync", "--config-file", "office.yml", "--yes")
 
 
 def delete_entered_value(cli: CommandLine) -> None:

@@ -35,7 +35,7 @@ def write_source(cli: CommandLine, names: str, description: str, **parents: str)
     (cli.folder / "config.yml").write_text(TAG_CONFIGURATION)
 
 
-def write_tags(cli: CommandLine, source: str, descriptions: dict[str, str | None]) -> str:
+def write_tags(cli: CommandLine, source: str, descriptions: dict[str, str]) -> str:
     """Give a source of its own these tags, and return the name of its mapping file."""
     rows = [{"id": name, "name": name, "description": description} for name, description in descriptions.items()]
     mapping = [entry("LabTag", source, ["name"], mapped("name"), mapped("description"))]
