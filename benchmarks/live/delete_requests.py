@@ -2,9 +2,9 @@
 
     bash scripts/live.sh delete-requests --data demo.sql.gz
 
-The source is a real NetBox with its complete demo data, and the mapping is the one that ``init`` writes. The
-destination is the sandbox, and every delete needs approval. Each round makes the three changes in turn, and times
-``plan --prune`` after each.
+The source is a real NetBox with its complete demo data, and its token has the recommended permissions. The mapping is
+the one that ``init`` writes. The destination is the sandbox, and every delete needs approval. Each round makes the
+three changes in turn, and times ``plan --prune`` after each.
 """
 
 from __future__ import annotations
@@ -30,6 +30,7 @@ from benchmarks.installation import build_environment, run_command
 from benchmarks.live.proxy import Traffic, count_traffic
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio
 from ledger.core.exit_codes import ExitCode
+from tests.live.sources.permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
 from tests.live.sources.server import SOURCES_HOME, Row, SourceServer, run_source
 
 _SETTINGS = """
@@ -132,13 +133,14 @@ def main() -> None:
 
 
 async def _measure(netbox: SourceServer, rounds: int) -> list[Figure]:
-    async with count_traffic(netbox.url) as traffic:
-        # The proxy runs in this event loop, so the commands have to run in another thread.
-        return await asyncio.to_thread(_install_and_time, netbox, traffic, rounds)
+    with create_viewer(netbox, [*list_inventory_types(netbox), PERMISSION_TYPE]) as viewer:
+        async with count_traffic(netbox.url) as traffic:
+            # The proxy runs in this event loop, so the commands have to run in another thread.
+            return await asyncio.to_thread(_install_and_time, netbox, traffic, viewer.token, rounds)
 
 
-def _install_and_time(netbox: SourceServer, traffic: Traffic, rounds: int) -> list[Figure]:
-    source_variables = {"NETBOX_URL": traffic.url, "NETBOX_TOKEN": netbox.token}
+def _install_and_time(netbox: SourceServer, traffic: Traffic, token: str, rounds: int) -> list[Figure]:
+    source_variables = {"NETBOX_URL": traffic.url, "NETBOX_TOKEN": token}
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         folder.chmod(0o755)  # For root, PostgreSQL runs under another account.
@@ -148,8 +150,8 @@ def _install_and_time(netbox: SourceServer, traffic: Traffic, rounds: int) -> li
             installation = _Installation(netbox, traffic, folder, build_environment(folder, url) | source_variables)
             try:
                 installation.sync()
-                token = installation.run("token create grace --role approver").strip()
-                installation.environment["APPLY_LEDGER_APPROVER_TOKEN"] = token
+                approver_token = installation.run("token create grace --role approver").strip()
+                installation.environment["APPLY_LEDGER_APPROVER_TOKEN"] = approver_token
                 return _time_rounds(installation, rounds)
             finally:
                 installation.run("down")
