@@ -86,17 +86,19 @@ class Case:
     """A benchmark.
 
     ``name`` is the value for ``--only``. Appended to ``runner``, it gives the command that runs this case.
+    ``required_options`` has the options without which that command does not start.
     """
 
     name: str
     description: str
     measure: Callable[[RunOptions], Sequence[Figure]]
     runner: str = "python -m benchmarks --only "
+    required_options: str = ""
 
     @property
     def command(self) -> str:
         """The command that runs only this case."""
-        return f"{self.runner}{self.name}"
+        return f"{self.runner}{self.name} {self.required_options}".rstrip()
 
 
 def compute_ratio(name: str, numerator: Series, denominator: Series, target: Target | None = None) -> Figure:

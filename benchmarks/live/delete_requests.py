@@ -127,7 +127,13 @@ def main() -> None:
         def measure(options: RunOptions) -> Sequence[Figure]:
             return asyncio.run(_measure(netbox, options.rounds))
 
-        case = Case("delete-requests", "planning the request for a delete", measure, runner="bash scripts/live.sh ")
+        case = Case(
+            "delete-requests",
+            "planning the request for a delete",
+            measure,
+            runner="bash scripts/live.sh ",
+            required_options="--data FILE",
+        )
         result = run_case(case, arguments.state, rounds=arguments.rounds, smoke=False)
     report_results([result], arguments.state, smoke=False, output="table")
 

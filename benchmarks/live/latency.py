@@ -150,7 +150,13 @@ def main() -> None:
         def measure(options: RunOptions) -> Sequence[Figure]:
             return asyncio.run(_measure(netbox, infrahub, baseline, mapping, options))
 
-        case = Case("latency", "the time from a trigger to the write", measure, runner="bash scripts/live.sh ")
+        case = Case(
+            "latency",
+            "the time from a trigger to the write",
+            measure,
+            runner="bash scripts/live.sh ",
+            required_options="--baseline OTHER/bin/apply-ledger",
+        )
         result = run_case(case, arguments.state, rounds=arguments.rounds, smoke=False)
     report_results([result], arguments.state, smoke=False, output="table")
 
