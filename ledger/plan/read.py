@@ -198,6 +198,8 @@ class PlanArtifact:
 
     def describe_origin(self, operation: PlannedOperation) -> str:
         """Return an operation's place in its document and the entries that it refers to, or "" if it has none."""
+        if self.manifest.reverts is not None:
+            return ""  # The origins in a revert are explanations, not places.
         target = operation.created_by or operation.target
         for line in self.coverage or ():
             if line.origin is not None and target in (line.operation_id, line.destination_id):

@@ -15,6 +15,7 @@ from ledger.events.commit import Policy
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanHeader
+from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
 from tests.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import create, destroy, update, upsert
@@ -133,6 +134,14 @@ async def test_created_object_stays_if_it_has_changed(lab: RevertLab, edit: str)
     revert = await lab.revert(run)
     assert (revert.counts["remove"], revert.counts["skip"]) == (3, 2)
     assert lab.get_peers("h", "tags") == {"red"}
+
+
+@pytest.mark.slow
+async def test_delete_of_a_revert_has_no_place_in_a_document(lab: RevertLab) -> None:
+    revert = await lab.plan_revert(await lab.load("a", {"Tag": {"red": {}}}))
+
+    [delete] = operations(revert)
+    assert load_plan_artifact(revert.run_dir).describe_origin(delete) == ""
 
 
 @pytest.mark.slow
