@@ -12,7 +12,7 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 _PARENT_LINK = re.compile(r"(?<=\]\()\.\./[^)#\s]+")
-_UNSEARCHED = ("development/", "CONTRIBUTING.md", "reference/python-api.md")
+_UNSEARCHED = ("development/", "CONTRIBUTING.md")
 """Their titles have the words that users search for, and would outrank the guides."""
 
 

@@ -74,11 +74,11 @@ async def test_upgrade_repeats_and_loses_no_notification(ledger: Ledger, monkeyp
         monkeypatch.setenv("APPRISE_URL", webhook.url)
         first, second, *others = await poll()
         # These are the messages that 0.8.0 itself sends from this state.
-        assert (first, second) == ("Approval needed: waiting", "Sync failing: unsent")
+        assert (first, second) == ("Decision needed: waiting", "Sync failing: unsent")
         assert sorted(others) == [
-            "Approval needed: denied",
-            "Approval needed: mended",
-            "Approval needed: replaced",
+            "Decision needed: denied",
+            "Decision needed: mended",
+            "Decision needed: replaced",
             f"New conflict: {URL} [main]",
             "Sync failing: unseen",
             "Sync recovered: denied",

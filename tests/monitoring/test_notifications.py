@@ -102,7 +102,7 @@ async def test_waiting_plan_is_reported_once(app: Application, context: Context,
         await poll(context)
     [sent] = webhook.drain()
     assert run is not None
-    assert sent["title"] == "Approval needed: tags"
+    assert sent["title"] == "Decision needed: tags"
     assert sent["message"].startswith("tags: Create red. ")
     assert sent["message"].endswith(f"{DASHBOARD}/bindings/1/runs/{run.run_id}/review")
 

@@ -24,7 +24,7 @@ ANSWERS: dict[str, list[tuple[Any, ...]]] = {
     "How stale is each source?": [("cmdb", ANY, 0), ("netbox", ANY, 0)],
     "When did syncs fail in the last 30 days?": [("sheet", ANY, ANY, 1, "UnavailableError")],
     "Why do writes fail most often?": [("not_found", "netbox", 1), ("token_refused", "cmdb", 1)],
-    "How long do changes wait for approval?": [("netbox", ANY, None)],
+    "How long do changes wait for a decision?": [("netbox", ANY, None)],
     "Which writes may or may not have taken effect?": [("cmdb", "create", "LabHost", "sw4", True, ANY, ANY)],
     "What did change CHG-1002 change?": [("LabHost", "sw1", "mtu", "1500", "9000")],
     "Who changed the MTU of sw1, why, and who approved it?": [

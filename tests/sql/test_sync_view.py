@@ -130,7 +130,7 @@ async def test_five_questions_have_answers_after_a_bad_day(site: Installation, a
     assert (sum(row["applied"] for row in days), sum(row["failed"] for row in days)) == (6, 3)
     causes = await analyst.ask("Why do writes fail most often?")
     assert list(map(tuple, causes)) == [("permission_denied", "tags", 2), ("invalid_value", "tags", 1)]
-    [waits] = await analyst.ask("How long do changes wait for approval?")
+    [waits] = await analyst.ask("How long do changes wait for a decision?")
     assert min(waits["average_wait"], waits["waiting_now"]) > timedelta()
 
     site.cli.sandbox.faults.clear()

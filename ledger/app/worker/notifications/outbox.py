@@ -65,7 +65,12 @@ class Notification(BaseModel):
     @property
     def title(self) -> str:
         """The headline, such as "Run failed: netbox"."""
-        topic = "Sync recovered" if self.is_recovery else self.subject.replace("_", " ").capitalize()
+        if self.is_recovery:
+            topic = "Sync recovered"
+        elif self.subject == "approval_needed":
+            topic = "Decision needed"  # The request may need only a confirmation.
+        else:
+            topic = self.subject.replace("_", " ").capitalize()
         return f"{topic}: {self.about}"
 
     @property
