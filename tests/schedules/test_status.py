@@ -107,12 +107,16 @@ async def test_declined_plan_is_not_in_sync(site: Installation) -> None:
     assert (await get_status(site)).state == "pending"
 
 
-async def test_reverted_run_is_not_in_sync(site: Installation) -> None:
+@pytest.mark.parametrize("selection", [(), ("--only", "a")])
+async def test_reverted_run_is_not_in_sync(site: Installation, selection: tuple[str, ...]) -> None:
     await site.app.sync("config.yml")
     site.write(description="new")
     run = (await site.app.sync("config.yml")).plan.run_id
-    site.cli.summary(site.cli.apply(site.cli.read(0, "revert", run)), 0)
+    site.cli.summary(site.cli.apply(site.cli.read(0, "revert", run, *selection)), 0)
     assert (await get_status(site)).state == "pending"
+
+    await site.app.sync("config.yml")
+    assert (await get_status(site)).state == "in_sync"
 
 
 async def test_applied_plan_is_in_sync_unless_it_skips_a_row(site: Installation) -> None:
