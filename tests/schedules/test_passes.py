@@ -265,6 +265,46 @@ async def test_revert_pauses_sync(site: Installation, caplog: pytest.LogCaptureF
     assert ((await site.sync()).state, site.read()["a"]) == ("in_sync", "newer")
 
 
+async def revert_before_any_worker(site: Installation, *only: str) -> None:
+    await site.app.sync("config.yml")
+    site.write(description="new")
+    wrong = await site.app.sync("config.yml")
+    revert = await site.app.revert(wrong.plan.run_id, only=only)
+    await site.app.acting_as("ada").apply(revert.run, expected_checksum=None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("only", [(), ("a",)])
+async def test_schedule_that_first_runs_after_a_revert_starts_paused(site: Installation, only: tuple[str, ...]) -> None:
+    await revert_before_any_worker(site, *only)
+
+    status = await site.sync()
+    assert status.paused_by == "ada"
+    assert site.read()["a"] == "old"
+
+    await unpause_sync(site.context, NAME)
+    await declare_sync(site.context, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
+    assert not (await get_sync(site.context, "renamed")).paused
+
+
+@pytest.mark.slow
+async def test_schedule_starts_unpaused_if_the_source_was_synced_after_a_revert(site: Installation) -> None:
+    await revert_before_any_worker(site)
+    site.write(description="old")
+    await site.app.sync("config.yml")
+
+    assert (await site.sync()).state == "in_sync"
+
+
+@pytest.mark.slow
+async def test_revert_without_a_running_schedule_advises_to_correct_the_source(
+    site: Installation, caplog: pytest.LogCaptureFixture
+) -> None:
+    with caplog.at_level(logging.INFO, "ledger.app"):
+        await revert_before_any_worker(site)
+    assert "Correct the source too" in caplog.text
+
+
 @pytest.mark.slow
 async def test_pass_that_commits_after_revert_is_stale(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     revert = await site.app.revert(str((await site.sync(deletes_need_approval=False)).last_run))
