@@ -182,15 +182,17 @@ async def test_object_without_a_key_can_be_enriched(team: AssetTeam) -> None:
 
 
 @pytest.mark.parametrize("blank", [None, ""])
-async def test_blank_clears_only_what_the_source_owns(team: AssetTeam, blank: str | None) -> None:
+@pytest.mark.parametrize("on_drift", ["hold", "overwrite"])
+async def test_blank_clears_only_what_the_source_owns(team: AssetTeam, blank: str | None, on_drift: str) -> None:
+    config = {"on_drift": on_drift}
     mapping = [
         enrich("LabHost", ["name"], HOSTNAME, mapped("note"), mapped("model"), mapped("badge", reference="LabTag"))
     ]
     tag = team.lab.pipeline.add("LabTag", name="red")
     team.lab.edit("sw2", note="by hand", badge=tag)
-    await team.sync_sheet({"name": "sw1", "note": "ours", "badge": "red"}, mapping=mapping)
+    await team.sync_sheet({"name": "sw1", "note": "ours", "badge": "red"}, mapping=mapping, config=config)
     blanks = {"note": blank, "model": blank, "badge": blank}
-    await team.sync_sheet({"name": "sw1", **blanks}, {"name": "sw2", **blanks}, mapping=mapping)
+    await team.sync_sheet({"name": "sw1", **blanks}, {"name": "sw2", **blanks}, mapping=mapping, config=config)
     assert (team.read("note")["sw1"] or None, team.read("note")["sw2"]) == (None, "by hand")
     assert (team.lab.get_peers("sw1", "badge"), team.lab.get_peers("sw2", "badge")) == (set(), {"red"})
     assert set(team.read("model").values()) == {"m"}
