@@ -186,7 +186,7 @@ def print_table(
             overflow="fold",
             justify="right" if rows and all(isinstance(row.get(column), int) for row in rows) else "left",
             no_wrap=column in NO_WRAP_COLUMNS,
-            width=folded_widths.get(column),
+            max_width=folded_widths.get(column),  # With a fixed width, older versions of rich squeeze the others.
         )
     for row in rows:
         table.add_row(*(Text(_format_cell(row.get(column))) for column in visible))
