@@ -180,8 +180,13 @@ class _Dialogue:
 
     def confirm(self, review: Review) -> bool:
         """Ask whether to apply the safe changes."""
+        manifest = review.plan.manifest
+        if manifest.is_split:
+            stderr.print("Other changes need a decision, so they are in a second plan.")
+        if review.plan.summary.in_sync:
+            return ask("Record this plan in the ledger? It writes nothing to Infrahub.")
         verb = "Propose" if self._propose else "Apply"
-        return ask(f"{verb} this plan to {review.plan.manifest.destination_binding}?")
+        return ask(f"{verb} this plan to {manifest.destination_binding}?")
 
     def release(self, review: Review) -> bool:
         """Ask whether to apply the held changes."""

@@ -109,7 +109,7 @@ def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) ->
 def test_pass_without_writes_supersedes_a_waiting_delete(cli: CommandLine, waiting: str) -> None:
     cli.source(*make_tags("abc"))
     output = " ".join(cli.expect(0, *SYNC, *PRUNE).split())
-    assert f"1 unapplied change of run {waiting}" in output
+    assert f"withdraws 1 outdated change that run {waiting}" in output
     assert cli.sync(*PRUNE)["outcome"] == "unchanged"
     assert (cli.read(0, "runs", "show", waiting)["state"], cli.mutations()) == ("superseded", 3)
 

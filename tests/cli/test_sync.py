@@ -68,6 +68,22 @@ def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
 
 
 @pytest.mark.slow
+def test_first_question_says_that_held_changes_follow(cli: CommandLine) -> None:
+    cli.source(*make_tags("abc"))
+    assert "second plan" not in answer(cli, "y", *SYNC[:-1]).stderr
+    cli.source(*make_tags("a", "new"))
+    assert "second plan" in answer(cli, "n", *SYNC[:-1], "--prune").stderr
+
+
+@pytest.mark.slow
+def test_question_about_a_plan_without_writes_offers_to_record_it(cli: CommandLine) -> None:
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("ab"))
+    assert "Record this plan" in answer(cli, "y", *SYNC[:-1]).stderr
+
+
+@pytest.mark.slow
 def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) -> None:
     cli.declare("require_approval = { deletes = true }")
     cli.source(*make_tags("abc"))

@@ -53,7 +53,12 @@ def test_decisions_are_named_by_effect(cause: HoldCause, changes: PlannedChanges
 def test_title_counts_the_renames_that_it_does_not_name(names: list[str], title: str) -> None:
     hold = Hold(cause="reassigned_ids", reason="it looks like a rename", is_guess=True)
     changes = PlannedChanges(renamed=5, names={"renamed": names})
-    assert label_request(changes, [hold]) == (title, "rename", "keep the old names")
+    assert label_request(changes, [hold]) == (title, "rename", "treat them as different objects")
+
+
+def test_rejecting_a_known_rename_keeps_the_old_name() -> None:
+    hold = Hold(cause="approval_rule", reason="it changes 1 object")
+    assert label_request(PlannedChanges(renamed=1), [hold]).reject == "keep the old name"
 
 
 @pytest.mark.parametrize(

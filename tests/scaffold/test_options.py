@@ -284,8 +284,8 @@ def test_sandbox_prints_its_export_line_without_the_token_of_a_real_infrahub(tmp
     with subprocess.Popen(command, env=real, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         try:
             assert process.stdout is not None
-            url, _, line = (process.stdout.readline().strip() for _ in range(3))
-            exported = dict(item.split("=") for item in shlex.split(line.removeprefix("next: export ")))
+            url, _, _, line = (process.stdout.readline().strip() for _ in range(4))
+            exported = dict(item.split("=") for item in shlex.split(line.removeprefix("export ")))
             statuses = []
             requests: dict[str, Any] = {exported["INFRAHUB_API_TOKEN"]: [], "real": [{"nodes": [{}]}], "other": []}
             for token, body in requests.items():

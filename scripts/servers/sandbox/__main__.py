@@ -36,7 +36,8 @@ def main() -> None:
             variables.append(f"INFRAHUB_DEFAULT_BRANCH={DEFAULT_BRANCH}")
         print(url, flush=True)
         print(f"Serving a sandbox Infrahub at {url}. All data is lost when it stops.", file=sys.stderr)
-        print(f"next: export {' '.join(variables)}", file=sys.stderr)
+        print("To use it, paste this line into another terminal:", file=sys.stderr)
+        print(f"export {' '.join(variables)}", file=sys.stderr)
 
     try:
         serve(
