@@ -144,7 +144,8 @@ def lock_sync_directory(sync_directory: Path) -> Iterator[None]:
         lock.acquire()
     except Timeout:
         raise SyncBusyError(
-            f"Another process is already planning {sync_directory.name}.", next_action="wait until that run has ended"
+            f"Another process, such as a worker, is already planning {sync_directory.name}.",
+            next_action="try again when it has finished",
         ) from None
     except OSError as exc:
         raise RunDirectoryError(

@@ -144,6 +144,8 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
         return ChangeText(f"{format_field(resource.kind, name, observed)} → {SAME_NAME_NOTE}")
     if isinstance(observed, list) and _is_peer_list(desired):
         observed = [_convert_keyless_peer(item) for item in observed]
+    elif desired is None or is_reference(desired):
+        observed = _convert_keyless_peer(observed)
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):
         return _format_peer_diff(resource.kind, name, observed, desired)
     if observed is NOT_RECORDED:

@@ -19,6 +19,7 @@ from tests.support.plans.validation import (
     RUN_ID,
     create,
     operation,
+    pair,
     ref,
     save_plan,
     update,
@@ -181,6 +182,15 @@ def test_summary_truncates_long_lists(tmp_path: Path) -> None:
     assert "- … 5 more; --detail lists all" in text
     names = [row.strip() for row in render_text(plan, detail=True).splitlines() if "+ tag-" in row]
     assert names == [f"+ tag-{number}" for number in range(25)]
+
+
+@pytest.mark.parametrize("desired", [None, pair("DcimCable", label="C-2")])
+def test_former_peer_without_a_key_is_named_by_its_id(tmp_path: Path, desired: object) -> None:
+    observed = {"destination_id": "18d52a8a-9aa5f52866e2", "peer_kind": "DcimCable"}
+    differences = {"cable": Difference(observed=observed, desired=desired)}
+    planned = update("Port", {"name": "e0"}, {"cable": None})
+    plan = save_plan(tmp_path / "a", [planned], [line("update", "Port", {"name": "e0"}, differences=differences)])
+    assert "cable: DcimCable with id 18d52a8a-9aa5f52866e2 →" in render_text(plan, detail=True)
 
 
 @pytest.mark.rules("A2", "H16", "G12")
