@@ -142,10 +142,8 @@ def format_change(resource: Resource, change: FieldChange) -> ChangeText:
         return ChangeText(f"was {format_field(resource.kind, name, observed)}")
     if change.is_to_same_name_peer:
         return ChangeText(f"{format_field(resource.kind, name, observed)} → {SAME_NAME_NOTE}")
-    if isinstance(observed, list) and _is_peer_list(desired):
-        observed = [_convert_keyless_peer(item) for item in observed]
-    elif desired is None or is_reference(desired):
-        observed = _convert_keyless_peer(observed)
+    if desired is None or is_reference(desired) or _is_peer_list(desired):
+        observed = _convert_keyless_peers(observed)
     if _is_peer_list(observed) and _is_peer_list(desired) and (observed or desired):
         return _format_peer_diff(resource.kind, name, observed, desired)
     if observed is NOT_RECORDED:
@@ -286,8 +284,10 @@ def _format_peer_diff(kind: str, field: str, observed: list[Any], desired: list[
     return ChangeText(line, _limit_lines(removed + added))
 
 
-def _convert_keyless_peer(value: Any) -> Any:
-    """Return an observed peer that has no identity in the form in which an operation names it."""
+def _convert_keyless_peers(value: Any) -> Any:
+    """Return an observed peer, or a list of them, with each peer that has no identity named as in an operation."""
+    if isinstance(value, list):
+        return [_convert_keyless_peers(item) for item in value]
     if isinstance(value, dict) and value.keys() == {"destination_id", "peer_kind"}:
         return {"identity": {NODE_ID: value["destination_id"]}, "peer_kind": value["peer_kind"]}
     return value

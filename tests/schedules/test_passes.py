@@ -282,7 +282,12 @@ async def test_schedule_that_first_runs_after_a_revert_starts_paused(site: Insta
     assert status.paused_by == "ada"
     assert site.read()["a"] == "old"
 
+
+@pytest.mark.slow
+async def test_schedule_that_was_unpaused_after_a_revert_stays_unpaused_under_a_new_name(site: Installation) -> None:
+    await revert_before_any_worker(site)
     await unpause_sync(site.context, NAME)
+
     await declare_sync(site.context, site.app.settings.sync[0].model_copy(update={"name": "renamed"}))
     assert not (await get_sync(site.context, "renamed")).paused
 
@@ -302,7 +307,7 @@ async def test_revert_without_a_running_schedule_advises_to_correct_the_source(
 ) -> None:
     with caplog.at_level(logging.INFO, "ledger.app"):
         await revert_before_any_worker(site)
-    assert "Correct the source too" in caplog.text
+    assert "correct it, or its next sync restores them" in caplog.text
 
 
 @pytest.mark.slow
