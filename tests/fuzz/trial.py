@@ -365,6 +365,9 @@ class Trial:
         self._count(f"revert {run.state}", run.message)
         if run.state != "applied":
             self._checks.fail("a revert is applied", f"it is {run.state}: {run.message}")
+        status = await get_sync(self._context, run.source)
+        if run.applied and status.state == "in_sync":
+            self._checks.fail("a reverted source is not in_sync", f"{run.source} is in_sync")
 
     def _note_writes(self, before: Nodes) -> Nodes:
         """Return what Infrahub has now. If that has changed, keep ``before`` for the revert."""
