@@ -36,11 +36,13 @@ ADDRESSES = entry(
 """A mapping with more identifiers than the destination's key of address and namespace."""
 
 
-async def plan(branch: LiveBranch, folder: Path, *rows: dict[str, Any], mapping: dict[str, Any] = ADDRESSES) -> Plan:
+async def plan(
+    branch: LiveBranch, folder: Path, *rows: dict[str, Any], mapping: dict[str, Any] = ADDRESSES, **keys: Any
+) -> Plan:
     folder.mkdir()
     settings = InfrahubSettings(url=branch.url, branch=branch.name, token=SecretStr(branch.token))
     async with open_reader(settings) as reader:
-        loaded = write_config(folder, {"addresses": rows}, [mapping])
+        loaded = write_config(folder, {"addresses": rows}, [mapping], **keys)
         return await make_plan(loaded, build_request(reader, folder), environ={})
 
 
@@ -192,6 +194,7 @@ async def test_peer_from_an_unmapped_profile_is_not_removed(live_branch: LiveBra
     mapping = entry(kind, "addresses", ["name"], mapped("name"), mapped("tags", reference="BuiltinTag"))
     rows = [{"name": f"{name}-{suffix}", "tags": []} for suffix in ("inherits", "own")]
 
-    run = await plan(live_branch, tmp_path / "plan", *rows, mapping=mapping)
+    # By default, both tags would stay, because a person has added them.
+    run = await plan(live_branch, tmp_path / "plan", *rows, mapping=mapping, on_drift="overwrite")
 
     assert [item.destination_id for item in read_saved_plan(run.run_dir).operations if item.action == "update"] == [own]
