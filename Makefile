@@ -1,4 +1,4 @@
-# Requires make and Python 3.11 or later. Each target installs what else it needs.
+# Requires make and Python 3.14 or later. Each target installs what else it needs.
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
@@ -124,12 +124,13 @@ mutants: $(TOOLS) ## disable each critical line, and check that a test fails
 bench: $(TOOLS) ## time every feature at two sizes (BENCH_ARGS="--only GROUP")
 	@$(RUN) -m benchmarks.features --state $(STATE) $(BENCH_ARGS)
 
-LOCK := uv pip compile --quiet --universal --python-version 3.11 --no-emit-index-url --no-header --generate-hashes
+LOCK := uv pip compile --quiet --universal --no-emit-index-url --no-header --generate-hashes
+lock: PINNED = $$(cat .python-version)
 lock: ## update the lock files (needs uv); they leave out the extra ctl, which would hold rich back
-	$(LOCK) pyproject.toml --extra notifications --extra otlp --group build --group sandbox --group dev --output-file requirements-dev.lock
+	$(LOCK) --python-version $(PINNED) pyproject.toml --extra notifications --extra otlp --group build --group sandbox --group dev --output-file requirements-dev.lock
 	cp requirements-dev.lock requirements.lock # uv keeps the versions that it finds, so both files agree.
-	$(LOCK) pyproject.toml --extra notifications --group build --group sandbox --output-file requirements.lock
-	$(LOCK) benchmarks/live/requirements.in --output-file benchmarks/live/requirements.txt
+	$(LOCK) --python-version $(PINNED) pyproject.toml --extra notifications --group build --group sandbox --output-file requirements.lock
+	$(LOCK) --python-version 3.12 benchmarks/live/requirements.in --output-file benchmarks/live/requirements.txt
 
 clean: ## remove the virtual environment, state and caches
 	rm -rf .venv .state .coverage .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
