@@ -36,12 +36,11 @@ To add a built-in source:
 3. Test the source in ``tests/sources``, and describe its settings in ``docs/reference/sources.md``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import sys
 import traceback
+from annotationlib import Format
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -165,7 +164,9 @@ def open_source(
         given = ", ".join(sorted(overridden))
         warn(f"the source {name} does not list its supported settings, so the override of {given} was not checked")
     optional = {"context": context or SourceContext(), "overridden": overridden}
-    accepted = {key: value for key, value in optional.items() if key in inspect.signature(factory).parameters}
+    # A plug-in's annotations may name types that it imports only for a type checker.
+    signature = inspect.signature(factory, annotation_format=Format.FORWARDREF)
+    accepted = {key: value for key, value in optional.items() if key in signature.parameters}
     create = partial(factory, settings=settings, base_directory=base_directory, **accepted)
     if name in BUILT_IN_SOURCES:
         return create()

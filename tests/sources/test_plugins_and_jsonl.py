@@ -1,12 +1,10 @@
 """Source plug-in discovery and the JSON Lines source."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator
 from importlib.metadata import EntryPoint, EntryPoints
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 
@@ -18,6 +16,9 @@ from producers.scaffold.inventory import Inventory
 from producers.sources import ENTRY_POINT_GROUP, close_source, get_location, open_source
 from producers.sources.files import JsonLinesSource
 from tests.support.fakes.memory_source import MemorySource
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
 
 
 def _make_source(folder: Path, **files: bytes) -> JsonLinesSource:
@@ -33,6 +34,16 @@ def _install_plugins(monkeypatch: pytest.MonkeyPatch, *points: tuple[str, str]) 
 
 def test_plugin_is_found_by_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     _install_plugins(monkeypatch, ("custom", "producers.sources.files:JsonLinesSource"))
+    source = open_source("custom", settings={"directory": str(tmp_path)}, base_directory=Path())
+    assert get_location(source) == str(tmp_path)
+
+
+def create_typed_source(*, settings: Mapping[str, Any], base_directory: Path) -> JsonLinesSource:
+    return JsonLinesSource(settings=settings, base_directory=base_directory)
+
+
+def test_plugin_may_import_a_type_only_for_the_type_checker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    _install_plugins(monkeypatch, ("custom", f"{__name__}:create_typed_source"))
     source = open_source("custom", settings={"directory": str(tmp_path)}, base_directory=Path())
     assert get_location(source) == str(tmp_path)
 
