@@ -1,7 +1,5 @@
 """Run the benchmarks, print the results and save them."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

@@ -7,8 +7,6 @@ The figures are PostgreSQL's own counters, so they do not depend on the load of 
 grows by more than half from the first age to the last, unless it stays below 2,000 rows.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

@@ -1,7 +1,5 @@
 """Timing of single appends, made as the writer makes them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 

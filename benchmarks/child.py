@@ -3,8 +3,6 @@
 On Linux, a child's peak memory starts at the size of its parent, so this launcher imports only the standard library.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

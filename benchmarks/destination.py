@@ -1,7 +1,5 @@
 """The sandbox destination and the operations that the benchmarks write to it."""
 
-from __future__ import annotations
-
 import json
 import multiprocessing
 from collections.abc import Callable, Iterator

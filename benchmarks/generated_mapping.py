@@ -1,7 +1,5 @@
 """The mapping that ``init`` writes for a NetBox, and the schema that a sandbox needs for it."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from pathlib import Path

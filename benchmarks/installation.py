@@ -4,8 +4,6 @@ Creating 100,000 objects one request at a time would take very long. So the sand
 first sync only claims them. The inventory has manufacturers, their device types, and 24 ports for each of those.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -5,8 +5,6 @@ that their outcomes are hashed here and loaded with COPY. Later runs are copies 
 result has realistic tables and indexes, but passes ``verify`` only without them.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

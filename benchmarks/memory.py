@@ -1,22 +1,18 @@
 """Peak memory measurement in a fresh process."""
 
-from __future__ import annotations
-
 import multiprocessing
 import resource
 import sys
 from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
-from typing import Any, ParamSpec, TypeVar
+from typing import Any
 
-P = ParamSpec("P")
-T = TypeVar("T")
 _MIB = 1024 * 1024
 _STATUS = Path("/proc/self/status")
 
 
-def run_in_subprocess(function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> tuple[T, float]:
+def run_in_subprocess[**P, T](function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> tuple[T, float]:
     """Call ``function`` in a new interpreter. Return its result and the peak memory in MiB, including imports."""
     with ProcessPoolExecutor(max_workers=1, mp_context=multiprocessing.get_context("spawn")) as pool:
         return pool.submit(_call_and_measure, function, args, kwargs).result()
@@ -43,6 +39,6 @@ def parse_peak_mib(status: Path) -> float:
     return int(line.split()[1]) * 1024 / _MIB
 
 
-def _call_and_measure(function: Callable[..., T], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[T, float]:
+def _call_and_measure[T](function: Callable[..., T], args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[T, float]:
     result = function(*args, **kwargs)
     return result, read_peak_mib()

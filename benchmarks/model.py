@@ -1,7 +1,5 @@
 """Benchmark cases, their results and interleaved measurement."""
 
-from __future__ import annotations
-
 import operator
 import statistics
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -103,7 +101,7 @@ class Case:
 
 def compute_ratio(name: str, numerator: Series, denominator: Series, target: Target | None = None) -> Figure:
     """Divide two series round by round, so that each ratio compares adjacent measurements."""
-    values = tuple(map(operator.truediv, numerator.values, denominator.values))
+    values = tuple(map(operator.truediv, numerator.values, denominator.values, strict=False))
     return Figure(name, Series("ratio", "×", values), target, details=(numerator, denominator))
 
 

@@ -1,7 +1,5 @@
 """A copy of a NetBox in memory, in which a benchmark can edit a port without touching the original."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any, Self
 

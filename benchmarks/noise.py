@@ -1,7 +1,5 @@
 """Measurement of background noise with a fixed CPU loop and fixed disk writes."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

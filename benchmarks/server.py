@@ -1,7 +1,5 @@
 """An embedded PostgreSQL server with production settings, including fsync."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path

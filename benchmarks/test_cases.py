@@ -1,7 +1,5 @@
 """Smoke tests of the benchmarks. They never assert on speed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

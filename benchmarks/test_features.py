@@ -1,7 +1,5 @@
 """Tests of the benchmark of every feature. They never assert on speed."""
 
-from __future__ import annotations
-
 import json
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A worker whose passes are triggered one at a time, and what they cost."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Timing of complete runs, from a saved plan to the final event."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from datetime import datetime

@@ -9,8 +9,6 @@ been stored or recorded as refused. After any error, the intake closes its consu
 consumer at the committed offsets.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable
 

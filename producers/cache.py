@@ -4,8 +4,6 @@ A cache lets a sync read only the objects that have changed since the previous r
 the cache is missing, unreadable or expired.
 """
 
-from __future__ import annotations
-
 import gzip
 import zlib
 from dataclasses import dataclass
@@ -70,7 +68,7 @@ class CacheFile(BaseModel):
             cache = cls.model_validate_json(gzip.decompress((policy.directory / cls.FILE_NAME).read_bytes()))
         except FileNotFoundError:
             raise FullReadRequiredError("no cache yet") from None
-        except (OSError, EOFError, ValueError, zlib.error):  # This includes a file in another version's format.
+        except OSError, EOFError, ValueError, zlib.error:  # This includes a file in another version's format.
             raise FullReadRequiredError("the cache is unreadable") from None
         is_from_future = cache.full_read_at - policy.now >= MAX_AGE  # The clock has been set back.
         if policy.now >= cache.get_expiry(policy) or is_from_future:

@@ -1,7 +1,5 @@
 """Build the commit for a saved plan. A commit is the message that asks the writer to apply the plan."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime

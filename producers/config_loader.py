@@ -1,7 +1,5 @@
 """Load a configuration file in the infrahub-sync 2.0 format: read the YAML, apply overrides, and validate it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -54,7 +52,7 @@ def read_yaml_document(path: Path) -> dict[str, Any]:
         raise _build_unreadable_error(path, describe_control_character(text)) from None
     except yaml.MarkedYAMLError as exc:
         raise _build_unreadable_error(path, _describe_yaml_error(exc)) from None
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         raise _build_unreadable_error(path, "it is not valid YAML") from None
     if not isinstance(document, dict) or not all(isinstance(key, str) for key in document):
         raise _build_unreadable_error(path, "its top level is not a mapping with text keys")
@@ -67,7 +65,8 @@ def _describe_yaml_error(error: yaml.MarkedYAMLError) -> str:
     if mark is None:
         return str(error.problem)
     # YAML reads a password that starts with ! or * as a tag or an alias, and quotes it in the problem's text.
-    line_start = (mark.buffer or "")[mark.pointer - mark.column : mark.pointer]
+    pointer = mark.pointer or 0
+    line_start = (mark.buffer or "")[pointer - mark.column : pointer]
     if is_secret_name(line_start):
         return f"it has invalid YAML at line {mark.line + 1}, column {mark.column + 1}, where a value may need quotes"
     return f"{error.problem} in line {mark.line + 1}"
@@ -123,7 +122,7 @@ def read_sync_name(path: Path) -> str | None:
         line = _NAME_LINE.search(read_text_file(path))
         document = yaml.safe_load(line[0]) if line else read_yaml_document(path)
         return TypeAdapter(SourceName).validate_python(document.get("name"))
-    except (OSError, ValueError, yaml.YAMLError, ConfigurationError):
+    except OSError, ValueError, yaml.YAMLError, ConfigurationError:
         return None
 
 

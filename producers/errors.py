@@ -1,7 +1,5 @@
 """Define the errors that planning raises. All of them occur before anything is written to Infrahub."""
 
-from __future__ import annotations
-
 from typing import ClassVar
 
 from ledger.core.errors import ApplyLedgerError, ErrorGroup, RefusalError

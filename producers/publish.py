@@ -1,7 +1,5 @@
 """Publish commits to Kafka. A commit is the message that asks the writer to apply a saved plan."""
 
-from __future__ import annotations
-
 from ledger.events.commit import PlanCommit
 from ledger.kafka.aiokafka_internals import fetch_topic_id
 from ledger.kafka.client import call_brokers, open_producer

@@ -5,8 +5,6 @@ Each run is stored in ``<root>/<sync-name>/<run_id>/``. The root is ``.infrahub-
 with the time in UTC.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress

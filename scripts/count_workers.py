@@ -1,7 +1,5 @@
 """Print the number of pytest workers for the slow tests: ``python -m scripts.count_workers``."""
 
-from __future__ import annotations
-
 import os
 
 MIN_WORKERS = 3

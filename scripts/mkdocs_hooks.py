@@ -1,7 +1,5 @@
 """MkDocs hooks: copy linked files into the site, and keep the developers' pages out of its search."""
 
-from __future__ import annotations
-
 import os
 import re
 from functools import partial

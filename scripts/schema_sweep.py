@@ -6,8 +6,6 @@ Each kind has one object with all fields, whose peers have only the fields that 
 kinds, after which a new plan must be empty. Use a test server: the branch and its objects are left behind.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

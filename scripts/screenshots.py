@@ -3,8 +3,6 @@
 They show what a visitor of ``make dashboard`` sees before deciding anything.
 """
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Benchmark cases, in execution order."""
 
-from __future__ import annotations
-
 from benchmarks.cases import (
     apply,
     costs,

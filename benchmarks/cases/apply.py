@@ -1,7 +1,5 @@
 """Throughput of the writer against the sandbox, from ``run.started`` to ``run.applied``."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 None of these depends on the machine's load, so each case has one round.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 Each destination is a branch of one sandbox, which takes 200 ms for a write. The workers are real processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

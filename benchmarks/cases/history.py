@@ -1,7 +1,5 @@
 """The history of one day and of all time, in a ledger with a million events over ten days."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

@@ -10,8 +10,6 @@ By default, the rows are those of the tests. ``BENCH_NETBOX_URL`` and ``BENCH_NE
 NetBox instead, which is only read.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

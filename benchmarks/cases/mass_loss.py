@@ -1,7 +1,5 @@
 """The dashboard's review of a mass loss, compared with the review of a plan that creates as many objects."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ The two ledgers use separate servers, because all bindings of a database share i
 this process, after a first call that is not timed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import html
 import re

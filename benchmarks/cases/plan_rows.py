@@ -4,8 +4,6 @@ The source is several renamed copies of the device-type library, and about a ten
 baseline loads and maps both sides and calls ``diff_from``. It validates nothing and writes nothing.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

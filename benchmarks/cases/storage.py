@@ -3,8 +3,6 @@
 The planner, the writer and the projections are real. The destination is in memory.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Time every feature through each interface, at two sizes, and compare with another installation. Needs Linux."""
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

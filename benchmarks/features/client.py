@@ -3,8 +3,6 @@
 ``small-runs COUNT`` and ``blame DEVICE`` print the mean cost of a call without start-up, and their result, as JSON.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

@@ -1,7 +1,5 @@
 """Features in which a person decides: reverts, deletes, keeps and freezes."""
 
-from __future__ import annotations
-
 from functools import cached_property
 from unittest.mock import patch
 

@@ -1,20 +1,15 @@
 """Features that are timed in order, because each may need what an earlier one has left."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import cached_property
-from typing import TypeVar
 
 from benchmarks.features.installation import Installation
 from benchmarks.features.model import Cost
 from benchmarks.features.server import Server, run_server
 
-Step = TypeVar("Step", bound=Callable[..., Cost])
 
-
-def feature(name: str) -> Callable[[Step], Step]:
+def feature[Step: Callable[..., Cost]](name: str) -> Callable[[Step], Step]:
     """Mark a method of a group as a feature. It checks its result, and returns the cost of the part that counts."""
 
     def mark(step: Step) -> Step:

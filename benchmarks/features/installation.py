@@ -1,7 +1,5 @@
 """One version of apply-ledger with its own ledger, sources and sandbox."""
 
-from __future__ import annotations
-
 import json
 import lzma
 import shlex

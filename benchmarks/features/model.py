@@ -1,7 +1,5 @@
 """Features, what they cost, and how they check their results."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from dataclasses import dataclass

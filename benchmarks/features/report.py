@@ -1,7 +1,5 @@
 """The samples as tables in Markdown: one for each size, and one for the growth between the sizes."""
 
-from __future__ import annotations
-
 import statistics
 from collections import defaultdict
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Commands that leave Infrahub alone: set-up, reports and audits."""
 
-from __future__ import annotations
-
 from benchmarks.features.group import Group, feature
 from benchmarks.features.model import Cost, expect, expect_at_least, expect_text
 from benchmarks.features.sources import DEVICE

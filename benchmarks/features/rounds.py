@@ -1,7 +1,5 @@
 """Rounds in which the versions and sizes take turns at each feature."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack

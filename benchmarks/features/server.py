@@ -1,7 +1,5 @@
 """A running ``apply-ledger serve``, and the cost of requests to it."""
 
-from __future__ import annotations
-
 import socket
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """The files of the three sources, and the edits that the features make to them."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Collection

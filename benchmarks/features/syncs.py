@@ -1,7 +1,5 @@
 """Features that bring sources into Infrahub: the first load, passes, and further sources."""
 
-from __future__ import annotations
-
 import time
 from dataclasses import replace
 from functools import cached_property

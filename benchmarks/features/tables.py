@@ -1,7 +1,5 @@
 """The public SQL tables, queried as Grafana would query them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """The reads of the API and of the dashboard. The cheap ones come first, because a server's peak memory never falls."""
 
-from __future__ import annotations
-
 from urllib.parse import urlencode
 
 from benchmarks.features.group import Group, feature

@@ -1,7 +1,5 @@
 """Compare apply-ledger with infrahub-sync on a real Infrahub. Run it with ``scripts/live.sh bench``."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ An untimed first round counts the traffic. After every load, the objects are rea
 written the same ones. A program that stops early therefore cannot appear faster unnoticed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack

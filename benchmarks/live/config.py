@@ -1,7 +1,5 @@
 """The server, input sizes and executables of a comparison."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager

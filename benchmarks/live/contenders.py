@@ -1,7 +1,5 @@
 """Runners for the two programs under comparison."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Object-by-object comparison of two branches, read with infrahub-sdk."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any

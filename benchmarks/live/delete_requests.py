@@ -7,8 +7,6 @@ the one that ``init`` writes. The destination is the sandbox, and every delete n
 three changes in turn, and times ``plan --prune`` after each.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

@@ -3,8 +3,6 @@
 The checks are timed inside the run, because two separate runs on a real server differ by more than the target.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Sequence

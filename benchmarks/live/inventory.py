@@ -3,8 +3,6 @@
 Both programs use the same mapping. infrahub-sync reads the rows through ``jsonl_adapter.py``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path

@@ -10,8 +10,6 @@ The clock starts just before the trigger, and stops at the time when the ledger 
 Polling Infrahub for the value would take processor time from the servers, so the value is checked afterwards.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

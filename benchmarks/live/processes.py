@@ -1,7 +1,5 @@
 """Resource usage of subprocesses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import signal

@@ -1,7 +1,5 @@
 """A TCP proxy that counts connections, HTTP requests and bytes. It is used only in untimed rounds."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

@@ -1,7 +1,5 @@
 """Input sizes: ``full`` for published figures, ``small`` for a quick run and ``tiny`` for tests."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

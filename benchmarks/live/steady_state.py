@@ -3,8 +3,6 @@
 Loading takes most of the time, so all programs share one branch, and only what the servers lack is loaded.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math

@@ -4,8 +4,6 @@
 Those two only update, and spell names in their own way. The mappings are beside this module.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Select and parse the commands that wait in a destination's queue (the inbox)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from pydantic import ValidationError

@@ -4,13 +4,11 @@ A write is never abandoned, so a run stops only between operations. A read is sa
 while it waits for a read from an unresponsive server.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import structlog
 from tenacity import AsyncRetrying, RetryCallState, retry_if_exception_type, wait_exponential
@@ -23,7 +21,6 @@ from ledger.infrahub.nodes import FieldSelection, NodeReader, ObservedObject
 from ledger.store.inbox import InboxQueries, RunCommand
 
 _log = structlog.get_logger(__name__)
-_T = TypeVar("_T")
 
 TRANSIENT_READ_ERRORS = (DestinationUnavailableError, LeaseExpiringError)
 """Errors after which a read is tried again."""
@@ -110,7 +107,7 @@ class RunControl:
         """Sleep for ``seconds``, or until a signal arrives or ``until`` completes, whichever happens first."""
         await wait_for_any([self._signals.shutdown, self._signals.interrupt], seconds, until)
 
-    async def read(self, read: Callable[[], Awaitable[_T]]) -> _T:
+    async def read[T](self, read: Callable[[], Awaitable[T]]) -> T:
         """Return the result of a read from the destination, trying again during an outage.
 
         Raises:
@@ -124,7 +121,7 @@ class RunControl:
             # Behind a firewall that drops packets, each attempt takes a whole timeout, while other writers wait.
             return state.attempt_number >= settings.read_attempts or read_clock() >= deadline
 
-        async def attempt() -> _T:
+        async def attempt() -> T:
             await self._keeper.renew_if_needed()
             return await read()
 
@@ -134,7 +131,7 @@ class RunControl:
             wait=wait_exponential(multiplier=settings.read_retry_wait),
             reraise=True,
         )
-        task: asyncio.Future[_T] = asyncio.ensure_future(retrying(attempt))
+        task: asyncio.Future[T] = asyncio.ensure_future(retrying(attempt))
         try:
             while not task.done():
                 await self.sleep(settings.poll_interval, until=task)

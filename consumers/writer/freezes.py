@@ -10,8 +10,6 @@ exception is a plan that writes data shared by all branches, because that plan w
 refused, and can be resumed after the freeze.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consumers.writer.admission.checks import AdmittedPlan

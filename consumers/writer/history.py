@@ -5,8 +5,6 @@ tables. A writer needs only these events to resume a run, take over from a dead 
 an operation.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from datetime import UTC, datetime
 

@@ -5,8 +5,6 @@ events. At the end of the run, any queued events are stored with the final event
 transaction, and at most one operation is ever uncertain (G4).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 

@@ -5,10 +5,8 @@ device's node id. The recorded outcome then contains ``{"peer_ids": {"device": [
 correct even if a different device is named ``sw1`` later.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from ledger.core.text import sanitize_message
 from ledger.events.bodies.base import Body
@@ -18,8 +16,6 @@ from ledger.infrahub.destination import PeerResolver
 from ledger.plan.canonical import Identity, canonical_json_bytes
 from ledger.plan.describe import looks_secret
 from ledger.plan.model import PlannedOperation
-
-BodyT = TypeVar("BodyT", bound=Body)
 
 
 class PeerRecorder:
@@ -67,7 +63,7 @@ def collect_peer_ids(
     return peer_ids
 
 
-def fit_peer_ids(body: BodyT) -> BodyT:
+def fit_peer_ids[BodyT: Body](body: BodyT) -> BodyT:
     """Return a body without its longest lists of ids, if it would otherwise be too large to append.
 
     The write has been sent by now, so its outcome must be recorded even if some of the ids cannot be.

@@ -9,8 +9,6 @@ cannot switch the policy back and forth between runs. Running `apply` from a fol
 change the policy either (ADR 0051).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 

@@ -1,7 +1,5 @@
 """Decide whether an error is a reason to refuse a plan, and record refusals as ``plan.refused`` events (G11)."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Sequence
 

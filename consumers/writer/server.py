@@ -5,8 +5,6 @@ second log under a new address, two writers could change the same branch at once
 its deployment id, and refuses to start a second log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from consumers.writer.session import WriterSession

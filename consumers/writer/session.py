@@ -1,7 +1,5 @@
 """Bundle the connections and state that a writer uses while it has the exclusive right to write to a destination."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass

@@ -10,8 +10,6 @@ retries by worker A would fill the log. Instead, worker A *probes* Infrahub with
 the lease again only after Infrahub answers.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket
@@ -185,7 +183,7 @@ async def _try_inheriting(default: BindingWriter, binding: DestinationBinding, w
             return False
         async with default.claim_branch(binding.branch) as session:
             await record_inheritance(session, default.binding)
-    except (LeaseHeldError, LeaseLostError, LedgerUnavailableError):
+    except LeaseHeldError, LeaseLostError, LedgerUnavailableError:
         return False
     except ApplyLedgerError as error:  # The branch's next run tries again.
         _log.error("policy not recorded", error=str(error), url=binding.url, branch=binding.branch)
@@ -358,7 +356,7 @@ class _Supervisor:
         try:
             with suppress(ShutdownRequested):
                 await check_leftover_writes(session, stop)
-        except (StoreError, LeaseLostError, LeaseExpiringError):
+        except StoreError, LeaseLostError, LeaseExpiringError:
             raise
         except ApplyLedgerError as error:
             self._report(error)
@@ -382,7 +380,7 @@ class _Supervisor:
     async def _try_publishing_policy(self, session: WriterSession) -> None:
         try:
             await self._publish_policy(session)
-        except (StoreError, LeaseLostError, LeaseExpiringError):
+        except StoreError, LeaseLostError, LeaseExpiringError:
             raise
         except ApplyLedgerError as error:  # The next run tries again.
             self._log.error("policy not recorded", error=str(error))

@@ -5,8 +5,6 @@ the new writer records any operation that was left in flight. It then executes t
 lease.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -3,8 +3,6 @@
 It uses the Python API on two real inventories, and checks every step.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """An isolated installation for the demos: settings, an embedded ledger and a sandbox Infrahub."""
 
-from __future__ import annotations
-
 import argparse
 import fcntl
 import hashlib

@@ -1,7 +1,5 @@
 """Let two teams commit through Kafka with a token each, refuse an overlap, and kill a worker during a run."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -3,8 +3,6 @@
 These functions work both with a direct database connection and through the HTTP API.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Sequence

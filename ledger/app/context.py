@@ -4,8 +4,6 @@ The context provides the settings, the caller's identity, a reporter for message
 the ledger.
 """
 
-from __future__ import annotations
-
 import asyncio
 import copy
 import getpass
@@ -207,7 +205,7 @@ def get_current_user() -> str:
     """Return the login name of this process, or "unknown"."""
     try:
         return getpass.getuser()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return "unknown"
 
 

@@ -6,8 +6,6 @@ address in an environment variable, in a sync's configuration file or with ``--u
 because it appears in a plan or in the ledger.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import AsyncIterator, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager, suppress

@@ -8,8 +8,6 @@ came from a worker's settings, or if another process will apply the plan. Otherw
 because this process will record them as the new policy before the run starts.
 """
 
-from __future__ import annotations
-
 from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings

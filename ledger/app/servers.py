@@ -3,8 +3,6 @@
 The comparison helps to detect a server that has moved, been replaced or been restored from a backup.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

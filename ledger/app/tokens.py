@@ -4,8 +4,6 @@ The database stores a digest instead of the token. The secret has 256 random bit
 ID is public and identifies the token in lists and logs.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import re

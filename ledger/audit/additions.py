@@ -12,17 +12,12 @@ run, or whether an export passes. It decides only whether an addition is reporte
 upgrade.
 """
 
-from __future__ import annotations
-
 import re
-from typing import TypeVar
 
 from pydantic import BaseModel, ValidationError
 
 from ledger.events.catalog import EVENT_KINDS, parse_kind
 from ledger.events.envelope import SCHEMA_VERSION, StoredEvent
-
-_Record = TypeVar("_Record", bound=BaseModel)
 
 _PROGRAM = re.compile(r"apply-ledger (\d{1,9})\.(\d{1,9})\.(\d{1,9})(?:(a|b|rc)(\d{1,9}))?", re.ASCII)
 _STAGES = ("a", "b", "rc", None)
@@ -43,7 +38,7 @@ def _parse_version(program: str) -> tuple[int, ...] | None:
     return int(major), int(minor), int(patch), _STAGES.index(stage), int(number or 0)
 
 
-def parse_known_keys(model: type[_Record], data: bytes) -> tuple[_Record, bool]:
+def parse_known_keys[Record: BaseModel](model: type[Record], data: bytes) -> tuple[Record, bool]:
     """Return a record without its unknown keys, at any depth, and whether it had any.
 
     Raises:

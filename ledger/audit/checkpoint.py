@@ -8,8 +8,6 @@ kept outside the database, because the signed hash depends on every earlier even
 that were added after it.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -98,7 +96,7 @@ def read_checkpoint(path: Path) -> Checkpoint:
         return Checkpoint.model_validate_json(read_text_file(path))
     except OSError as exc:
         raise UsageError(f"Cannot read {path}: {exc.strerror}.", next_action=next_action) from exc
-    except (UndecodableTextError, ValidationError):
+    except UndecodableTextError, ValidationError:
         raise MalformedCheckpointError(f"The file {path} is not a checkpoint.", next_action=next_action) from None
 
 

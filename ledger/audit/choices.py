@@ -12,8 +12,6 @@ conflict, which is true for both writes. This module therefore reads the plan to
 reads the log to learn who chose it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence, Set
 from typing import Any, NamedTuple

@@ -14,8 +14,6 @@ For display, the node ids of linked objects are replaced with names. As in a pla
 field's name suggests a secret.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Set
 from datetime import datetime
 from typing import Any, Literal

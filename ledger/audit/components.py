@@ -10,8 +10,6 @@ them, the parent is inferred from an object's key. For example, if a port is ide
 device is taken to be the parent.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ Without a trusted signature, the history is known to be complete only up to 20 D
 ``manifest.json`` proves nothing, because anybody can edit it.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from typing import NamedTuple
 

@@ -20,8 +20,6 @@ their outcome is "applied" or "unknown". The repeated messages keep their subjec
 message per subject counts each operation only once.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import uuid

@@ -5,8 +5,6 @@ The ledger stores each write under the name that the field had at the time. For 
 under ``community``. Any later write to ``note`` belongs to a different field that reuses the old name.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from dataclasses import dataclass

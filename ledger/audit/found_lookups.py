@@ -3,8 +3,6 @@
 Most objects need none of these records, so each is read on first use.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 

@@ -22,8 +22,6 @@ A run can also find that the whole object was deleted. Its plan says so, and the
 These *found values* are not stored separately. They are computed on demand from the history of the ownership records.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@ A freeze stops all writes to a destination, and a pause stops the schedule of on
 alone, so they can also be listed from an export.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from typing import NamedTuple

@@ -6,8 +6,6 @@ The data comes from the ledger, not from Infrahub. A manual edit in Infrahub the
 chosen to keep the edit, or if a sync later found the same value in the source.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime

@@ -10,8 +10,6 @@ asks :class:`~ledger.lifecycle.kept_objects.KeptObjects` which objects the decis
 decision stays in the history after it has ended, for example because sw1 has returned to the source.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Set
 

@@ -6,8 +6,6 @@ Each checkpoint is signed with all private keys in the folder.
 To rotate keys, create a new key, give its public key to the auditors, and then retire the old key.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from dataclasses import dataclass
@@ -145,7 +143,7 @@ class KeyFolder:
             raise ConfigurationError(f"Other users can access the key {path}.", next_action=f"run `chmod 600 {path}`")
         try:
             key = load_pem_private_key(pem.encode(), password=None)
-        except (ValueError, TypeError, UnsupportedAlgorithm):
+        except ValueError, TypeError, UnsupportedAlgorithm:
             key = None
         if not isinstance(key, Ed25519PrivateKey) or key.public_key().public_bytes_raw() != public_key.data:
             raise ConfigurationError(

@@ -11,8 +11,6 @@ The ledger stores only the first line, as a row of the ``field_write`` table. Th
 which this module computes on demand.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

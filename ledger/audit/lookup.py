@@ -3,15 +3,13 @@
 Former names and former values match too.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from ledger.audit.found_values import read_found_values
 from ledger.core.errors import NotFoundError
@@ -33,7 +31,6 @@ from ledger.store.ledger import Ledger
 Notify = Callable[[str], None]
 """A callback that shows a sentence to the user."""
 
-_Match = TypeVar("_Match", NameMatch, ValueMatch)
 
 _MAX_SUGGESTIONS = 3
 _MAX_RENAMED_PEERS = 10
@@ -299,8 +296,8 @@ def _flatten(identity: Identity, prefix: str = "") -> Iterator[tuple[str, Any]]:
             yield prefix + name, value
 
 
-def _keep_first_per_node(matches: Sequence[_Match]) -> list[_Match]:
-    first: dict[tuple[int, str], _Match] = {}
+def _keep_first_per_node[Match: (NameMatch, ValueMatch)](matches: Sequence[Match]) -> list[Match]:
+    first: dict[tuple[int, str], Match] = {}
     for match in matches:
         first.setdefault((match.node.binding_id, match.node.key), match)
     return list(first.values())

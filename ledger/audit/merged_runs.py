@@ -5,8 +5,6 @@ to ``staging``, and somebody merges the branch. The run's changes are now on ``m
 against the rules of ``main``.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -9,8 +9,6 @@ An object's own name, here ``eth0``, comes from its last write. If a sync has si
 the newer name is used.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Define the fields that identify an object in a report, such as the list of conflicts."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Self
 

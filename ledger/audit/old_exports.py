@@ -1,7 +1,5 @@
 """Describe ``runs.parquet`` as version 0.3.0 exported it, so that those exports still verify (ADR 0044)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Find the person whom a filter of the history names."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from typing import get_args

@@ -4,8 +4,6 @@ The search ignores case and matches only whole words. ``CHG-1234`` matches "Roll
 "CHG-12345". The SQL equivalent is ``reason ~* '\\mCHG-1234\\M'``.
 """
 
-from __future__ import annotations
-
 import re
 
 from ledger.core.errors import UsageError

@@ -13,8 +13,6 @@ A write belongs to the latest resumption before it. An approval also queues its 
 not count, because the approver is credited with the whole run.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Collection, Sequence
 from itertools import groupby, zip_longest

@@ -1,7 +1,5 @@
 """Define how the history presents a person's decision, such as an approval: who decided, when and why."""
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from pydantic import Field

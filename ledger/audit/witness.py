@@ -16,8 +16,6 @@ installation, but it is also possible that the real database was replaced by an 
 foreign head therefore stops. The process does not record a loss in the database, so other workers are not affected.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import re
@@ -227,7 +225,7 @@ class _Receipt(BaseModel):
 def _read_receipt(path: Path) -> KnownHead | None:
     try:
         receipt = _Receipt.model_validate_json(path.read_bytes())
-    except (OSError, ValueError):  # Another process has replaced it, or it is damaged.
+    except OSError, ValueError:  # Another process has replaced it, or it is damaged.
         return None
     return KnownHead(
         receipt.binding,
@@ -243,5 +241,5 @@ def _read_receipt(path: Path) -> KnownHead | None:
 def _read_checkpoint(path: Path) -> KnownHead | None:
     try:
         return replace(get_signed_head(Checkpoint.model_validate_json(read_text_file(path))), path=path)
-    except (OSError, ValueError):  # The signer reports this. It must not stop the writers.
+    except OSError, ValueError:  # The signer reports this. It must not stop the writers.
         return None

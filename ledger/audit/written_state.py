@@ -6,8 +6,6 @@ A linked object also appears under the name that it had at the requested point. 
 such as a device's ``site`` or the site's ``devices``. The state includes the writes from both sides.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace

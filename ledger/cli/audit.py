@@ -6,8 +6,6 @@
 - ``rebuild`` recomputes the tables that are derived from the event log.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from dataclasses import asdict

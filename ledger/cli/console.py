@@ -5,8 +5,6 @@ commands, paths and checksums, which makes them hard to copy. This console break
 backticks. Output to a pipe or a log file is not wrapped.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The options that let ``history``, ``blame`` and ``replay`` read an exported ledger instead of the database."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """The commands ``freeze`` and ``unfreeze``, which start and end a change freeze."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Annotated
 

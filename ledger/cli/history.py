@@ -1,7 +1,5 @@
 """The commands that show what was written, by whom and why: ``history`` and ``blame``."""
 
-from __future__ import annotations
-
 import shlex
 from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
@@ -9,7 +7,7 @@ from contextlib import contextmanager
 from enum import StrEnum
 from itertools import groupby
 from operator import attrgetter
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 
@@ -57,8 +55,6 @@ from ledger.lifecycle.run import label_outcome
 from ledger.plan.coverage import describe_source_edits
 from ledger.plan.describe import format_object, format_pair, format_value, quote_object
 from ledger.store.history import END_OF_LOG, Node, Order
-
-Result = TypeVar("Result", History, Blame)
 
 _OBJECT_HELP = (
     f"The object, identified by {OBJECT_FORMS}. You can also give a former name, or a value such as a serial number."
@@ -402,11 +398,11 @@ def _listing_candidates(command: str) -> Iterator[None]:
         raise
 
 
-def _is_name_shared(results: Sequence[Result]) -> bool:
+def _is_name_shared[Result: (History, Blame)](results: Sequence[Result]) -> bool:
     return len({item.node.binding_id for item in results}) < len(results)
 
 
-def _note_shared_name(results: Sequence[Result]) -> None:
+def _note_shared_name[Result: (History, Blame)](results: Sequence[Result]) -> None:
     if _is_name_shared(results):
         stderr.print("Several objects have had this name; the latest is first. Pass an id to select one.")
 
@@ -425,7 +421,9 @@ def _print_candidates(command: str, candidates: Sequence[Node]) -> None:
         stderr.print("and more", style="dim")
 
 
-def _write_json(results: Sequence[Result], output: OutputFormat, *, stream: str, items: str) -> None:
+def _write_json[Result: (History, Blame)](
+    results: Sequence[Result], output: OutputFormat, *, stream: str, items: str
+) -> None:
     """Write one document, or one NDJSON record for each element of the list ``items``, together with its node."""
     documents = [result.model_dump(mode="json") for result in results]
     if output is OutputFormat.JSON:

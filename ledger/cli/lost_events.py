@@ -1,7 +1,5 @@
 """The command ``accept-loss``, which lets syncs continue after the ledger's database has lost its latest events."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import typer

@@ -3,8 +3,6 @@
 A command's module is imported only when the command is called, which keeps ``--help`` fast.
 """
 
-from __future__ import annotations
-
 import gc
 import io
 import os
@@ -12,7 +10,7 @@ import platform
 import shlex
 import signal
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Buffer, Iterator, Sequence
 from importlib.metadata import version
 from itertools import chain
 from pathlib import Path
@@ -263,7 +261,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except TyperException as error:
         _print_usage_error(error)
         return ExitCode.USAGE
-    except (typer.Abort, KeyboardInterrupt):
+    except typer.Abort, KeyboardInterrupt:
         typer.secho("Interrupted.", fg="yellow", err=True)
         return ExitCode.INTERRUPTED
     except BrokenPipeError:
@@ -323,12 +321,12 @@ def _discard_output() -> None:
 class BestEffortOutput(io.FileIO):
     """Writes to a file descriptor and ignores errors, so that a full disk or a closed pipe cannot interrupt a run."""
 
-    def write(self, data: bytes | bytearray | memoryview) -> int:  # type: ignore[override] # Buffer needs Python 3.12
+    def write(self, data: Buffer) -> int:
         """Write ``data``, or discard it if the write fails."""
         try:
             return os.write(self.fileno(), data)
         except OSError:
-            return len(data)
+            return memoryview(data).nbytes
 
 
 def _prepare_streams() -> None:

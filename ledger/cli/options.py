@@ -1,7 +1,5 @@
 """The options that several commands share, and helpers that ask the user for confirmation."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 import math
@@ -10,7 +8,7 @@ import sys
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -27,7 +25,6 @@ MAX_LIMIT = 1_000_000_000
 OBJECT_FORMS = "NAME, 'KIND NAME', FIELD=VALUE pairs or an Infrahub id"
 """The help's summary of ``ledger.plan.selectors``."""
 
-T = TypeVar("T")
 
 # The sections of a command's help. The everyday options have none, and come first.
 SOURCE_SECTION = "Other sources and destinations"
@@ -42,7 +39,7 @@ class OptionGroup:
     build: Callable[..., object]
 
 
-def with_option_groups(command: Callable[..., T]) -> Callable[..., T]:
+def with_option_groups[T](command: Callable[..., T]) -> Callable[..., T]:
     """Let a command take parameters of the form ``Annotated[SomeType, OptionGroup(build)]``.
 
     Typer reads the options of a command from its signature. This decorator replaces each group in the signature with

@@ -3,8 +3,6 @@
 Data goes to stdout in the requested format. Messages and progress go to stderr.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

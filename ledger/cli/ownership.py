@@ -5,8 +5,6 @@
 - ``drift`` lists the manual edits in Infrahub.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Sequence
 from itertools import groupby

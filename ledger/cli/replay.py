@@ -1,10 +1,8 @@
 """The command ``replay``, which lists the ledger's events or reconstructs the state of objects from those events."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import typer
 from pydantic import ValidationError
@@ -41,7 +39,6 @@ from ledger.core.text import escape_text
 from ledger.events.catalog import EventKind
 from ledger.plan.describe import escape_name, format_name
 
-T = TypeVar("T")
 Record = Mapping[str, Any]
 """An event, a state or a change, as the JSON output has it."""
 
@@ -156,9 +153,9 @@ def _parse_upper_bound(text: str | None, option: str) -> Bound | None:
     return None if text is None else parse_bound(text, option=option, upper=True)
 
 
-async def _write_stream(
+async def _write_stream[T](
     stream: str,
-    items: AsyncGenerator[T, None],
+    items: AsyncGenerator[T],
     to_dict: Callable[[T], dict[str, Any]],
     print_records: Callable[[Sequence[Record]], None],
     limit: int | None,

@@ -4,8 +4,6 @@ These commands are ``work``, ``up``, ``down``, ``migrate``, ``kafka``, ``serve``
 framework and the Kafka client are slow to load, so they are imported only inside the commands that need them.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

@@ -1,7 +1,5 @@
 """The ``sync`` command, which creates a plan, asks for confirmation and applies the plan."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import Iterator

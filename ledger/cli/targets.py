@@ -3,8 +3,6 @@
 These options are kept out of ``ledger.cli.options``, so that importing that module does not load the Infrahub client.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from ledger.app.destinations import Target

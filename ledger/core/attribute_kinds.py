@@ -4,8 +4,6 @@ To support another kind, add a row to ``ATTRIBUTE_KINDS`` at the end of this mod
 ``Attribute.traits`` instead of comparing the names of kinds.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
@@ -174,7 +172,7 @@ def _is_datetime(text: str) -> bool:
     if "W" in timestamp or (timestamp.isdigit() and len(timestamp) != len("20260101")):
         return False  # Python parses week dates and other all-digit forms, but Infrahub does not.
     if _HOUR_24.match(timestamp):
-        return False  # Python 3.14 and later read it as the next midnight, but Infrahub refuses it.
+        return False  # Python reads it as the next midnight, but Infrahub refuses it.
     try:
         datetime.fromisoformat(timestamp)
     except ValueError:

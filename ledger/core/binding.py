@@ -5,8 +5,6 @@ any credentials from the URL. The user name, password and fragment are dropped, 
 hash.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from functools import lru_cache

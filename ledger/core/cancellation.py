@@ -1,12 +1,10 @@
 """Provide asyncio helpers for a sleep that can be interrupted, and for work that must finish despite cancellation."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Coroutine
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 
 async def wait_unless_stopped(stop: asyncio.Event, seconds: float) -> None:
@@ -16,11 +14,8 @@ async def wait_unless_stopped(stop: asyncio.Event, seconds: float) -> None:
             await stop.wait()
 
 
-T = TypeVar("T")
-
-
 @dataclass(slots=True)
-class ShieldedResult(Generic[T]):
+class ShieldedResult[T]:
     """The outcome of :func:`run_shielded`.
 
     Attributes:
@@ -40,7 +35,7 @@ class ShieldedResult(Generic[T]):
         return self.value  # type: ignore[return-value] # set whenever there is no error
 
 
-async def run_shielded(work: Coroutine[Any, Any, T]) -> ShieldedResult[T]:
+async def run_shielded[T](work: Coroutine[Any, Any, T]) -> ShieldedResult[T]:
     """Run ``work`` to completion, even if the calling task is cancelled.
 
     Unlike ``asyncio.shield``, this keeps waiting after a cancellation.

@@ -17,8 +17,6 @@ httpx is never allowed to read the environment variables itself, because it fail
 accept.
 """
 
-from __future__ import annotations
-
 import base64
 import ipaddress
 import socket
@@ -26,7 +24,7 @@ import ssl
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 from pydantic import SecretStr, TypeAdapter, ValidationError
@@ -58,8 +56,6 @@ _NOT_TLS_ERRORS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGT
 
 _CLIENT_CERTIFICATE_STATUSES = (400, 495, 496)
 """The statuses that nginx and other front ends return if they complete the handshake but reject the client."""
-
-_Error = TypeVar("_Error", bound=BaseException)
 
 
 @dataclass(frozen=True, slots=True)
@@ -420,7 +416,7 @@ def _parse_proxy_url(text: str) -> httpx.URL | None:
     try:
         url = httpx.URL(text if "://" in text else f"http://{text}")
         url.host.encode("idna")  # The resolver would raise this error.
-    except (httpx.InvalidURL, UnicodeError):
+    except httpx.InvalidURL, UnicodeError:
         return None
     # If a password has an unescaped "/", "?" or "#", its start is parsed as the port, which errors show (G12).
     ends_after_port = url.raw_path == b"/" and not url.fragment
@@ -448,7 +444,7 @@ def _is_in_domain(url: httpx.URL, entry: str) -> bool:
     try:
         pattern = httpx.URL(f"all://{authority.lstrip('*.')}")
         domain = pattern.host
-    except (httpx.InvalidURL, UnicodeError):
+    except httpx.InvalidURL, UnicodeError:
         return False
     if scheme not in ("", "all", url.scheme) or pattern.raw_path != b"/":
         return False
@@ -457,7 +453,7 @@ def _is_in_domain(url: httpx.URL, entry: str) -> bool:
     return url.host == domain or url.host.endswith(f".{domain}")
 
 
-def _find_cause(error: BaseException | None, kind: type[_Error]) -> _Error | None:
+def _find_cause[Error: BaseException](error: BaseException | None, kind: type[Error]) -> Error | None:
     """Return the first error of a kind in a chain. httpx wraps the errors of the socket and of OpenSSL."""
     while error is not None:
         # Non-blocking TLS raises these two to ask for data, so they can be the context of any other error.

@@ -3,8 +3,6 @@
 Every command loads these settings, so this module avoids the cost of importing an HTTP client.
 """
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Self

@@ -1,7 +1,5 @@
 """Turn the bytes of a user's file into text. Every reader uses this module, so that all accept the same files."""
 
-from __future__ import annotations
-
 import codecs
 import re
 from pathlib import Path

@@ -10,8 +10,6 @@ hundred rules followed by a syslog address, and only the address changes. The ol
 This module does not escape control characters or mask secrets.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from difflib import SequenceMatcher

@@ -7,8 +7,6 @@ a Password field, but must never include the value.
 Add a subclass only if a caller catches it, or if a specification names it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from typing import Annotated, ClassVar, Self

@@ -1,7 +1,5 @@
 """Serve an ASGI application on the running event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import ipaddress
 import socket

@@ -6,8 +6,6 @@ therefore counts only if it has six characters, a letter and a digit, and does n
 The texts are untrusted. Every repetition in the search has a limit, so its time is linear in the length of the text.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from typing import Any

@@ -1,12 +1,8 @@
 """Define the base class and common field types for the data that commands print and the HTTP API returns."""
 
-from __future__ import annotations
-
-from typing import Annotated, Generic, TypeVar
+from typing import Annotated
 
 from pydantic import BaseModel, ConfigDict, Field
-
-T = TypeVar("T")
 
 MAX_PAGE_SIZE = 500
 
@@ -22,7 +18,7 @@ class View(BaseModel):
     )
 
 
-class Page(View, Generic[T]):
+class Page[T](View):
     """One page of a list."""
 
     items: list[T]

@@ -8,8 +8,6 @@ This principal is displayed as ``ada (token)``. Nobody can imitate the label by 
 because that name would be displayed as ``"ada (token)" (unverified user)``.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """Read the ``Retry-After`` header, with which a busy server says when to send a request again."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from datetime import UTC
@@ -15,7 +13,7 @@ def parse_retry_after(headers: Mapping[str, str], *, limit: float) -> float | No
         return min(float(text), limit)
     try:
         date = parsedate_to_datetime(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     # An HTTP date is in UTC, even in the format that names no time zone.
     seconds = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - time.time()

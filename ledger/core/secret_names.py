@@ -7,8 +7,6 @@ The names ``community`` and ``enable`` are ambiguous, so their values are inspec
 in SNMP but not in BGP. ``enable`` is a password in Oxidized but a flag elsewhere.
 """
 
-from __future__ import annotations
-
 import re
 from functools import lru_cache
 from typing import Any

@@ -5,8 +5,6 @@ Span attributes hold only ids, kinds and numbers, so they cannot leak a secret (
 a W3C ``traceparent`` value, both in the message that commits a plan and in each request to Infrahub.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import sys

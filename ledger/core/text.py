@@ -7,8 +7,6 @@ zero-width characters and unusual spaces are escaped, so that a value cannot imi
 output.
 """
 
-from __future__ import annotations
-
 import difflib
 import json
 import re

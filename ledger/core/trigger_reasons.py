@@ -8,8 +8,6 @@ The separator is a semicolon and *two* spaces. Within an item, each sequence of 
 item contains the separator, whatever a person has typed. The list stays on one line, and reads as ordinary text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from ledger.core.principal import SCHEDULER, Principal

@@ -4,8 +4,6 @@ The queries are defined in ``sql/queries``. Most files there are named after the
 Every query is either a read or an idempotent write, so a query can safely be retried after a lost connection.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import os
@@ -19,7 +17,7 @@ from dataclasses import dataclass
 from functools import cache, partial
 from inspect import get_annotations
 from pathlib import Path
-from typing import Any, NamedTuple, Self, TypeAlias, TypeVar
+from typing import Any, NamedTuple, Self, cast
 from urllib.parse import parse_qs, parse_qsl, unquote, urlsplit
 
 import asyncpg
@@ -33,10 +31,10 @@ from ledger.database.errors import (
     translate_errors,
 )
 
-Record: TypeAlias = asyncpg.Record
+type Record = asyncpg.Record
 """A row of a query. Other packages import it from here, because only the store may import the driver."""
 
-Connection: TypeAlias = "asyncpg.Connection[Record] | asyncpg.pool.PoolConnectionProxy[Record]"
+type Connection = asyncpg.Connection[Record] | asyncpg.pool.PoolConnectionProxy[Record]
 """A dedicated connection, or a connection borrowed from the pool."""
 
 # The bundled SQL files: the migrations and the named queries
@@ -161,10 +159,8 @@ async def open_connection(
 async def _connect(dsn: str, timeout: float, options: dict[str, Any]) -> asyncpg.Connection[Record]:
     """Connect to the only host of a DSN, or to the primary among several."""
     hosts = parse_hosts(dsn)
-    connection: asyncpg.Connection[Record]
     if len(hosts) < 2:
-        connection = await asyncpg.connect(dsn, timeout=timeout, **options)
-        return connection
+        return cast("asyncpg.Connection[Record]", await asyncpg.connect(dsn, timeout=timeout, **options))
 
     if "target_session_attrs" not in parse_qs(urlsplit(dsn).query):
         options = options | {"target_session_attrs": "primary"}
@@ -179,7 +175,7 @@ async def _connect(dsn: str, timeout: float, options: dict[str, Any]) -> asyncpg
             errors.append(error)
         else:
             _last_hosts[hosts] = host
-            return connection
+            return cast("asyncpg.Connection[Record]", connection)
     lasting_errors = [error for error in errors if not is_transient(error)]  # Such as a wrong password.
     raise (lasting_errors or errors)[0]
 
@@ -332,7 +328,6 @@ async def find_pending_migrations(connection: Connection, migrations: Sequence[M
 
 # The pool. Its connections are not reset on release: do not use them for session settings, session locks or LISTEN.
 
-T = TypeVar("T")
 PAGE_SIZE = 5000
 """The number of rows that one statement reads from a long table."""
 _CLOSE_TIMEOUT = 5.0
@@ -342,7 +337,7 @@ _MAX_RETRY_DELAY = 1.0
 _JITTER = random.SystemRandom()
 
 
-async def retry_transient(seconds: float, func: Callable[..., Awaitable[T]], *arguments: Any) -> T:
+async def retry_transient[T](seconds: float, func: Callable[..., Awaitable[T]], *arguments: Any) -> T:
     """Call ``func``, and retry transient driver errors for up to ``seconds``."""
     # This does not use tenacity, because every query passes through here and most are faster than its setup.
     deadline, max_delay = time.monotonic() + seconds, _FIRST_RETRY_DELAY
@@ -378,7 +373,7 @@ class Session(ABC):
     """Runs named queries."""
 
     @abstractmethod
-    async def run(self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:
+    async def run[T](self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:
         """Call ``func`` with a connection. ``action`` completes the error message "Could not ..."."""
 
     async def fetch_all(self, name: str, *arguments: Any) -> list[Record]:
@@ -465,12 +460,12 @@ class PooledSession(Session):
         except OSError:  # A timeout, or a server that has gone away.
             self._pool.terminate()
 
-    async def run(self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:
+    async def run[T](self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:
         """Call ``func`` with a connection. Retry transient errors and raise others as ``StoreError``."""
         with translate_errors(action):
             return await retry_transient(self._retry_for, self._run_once, func)
 
-    async def _run_once(self, func: Callable[[Connection], Awaitable[T]]) -> T:
+    async def _run_once[T](self, func: Callable[[Connection], Awaitable[T]]) -> T:
         async with self._acquire() as connection:
             return await func(connection)
 
@@ -494,7 +489,7 @@ class PinnedSession(Session):
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
 
-    async def run(self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
+    async def run[T](self, func: Callable[[Connection], Awaitable[T]], *, action: str) -> T:  # noqa: ARG002
         """Call ``func`` with the connection."""
         return await func(self._connection)
 
@@ -503,7 +498,7 @@ async def _skip_reset(_connection: Connection) -> None:
     """Skip the reset of a released connection."""
 
 
-def build_record(record_type: type[T], row: Record, **converted: Any) -> T:
+def build_record[T](record_type: type[T], row: Record, **converted: Any) -> T:
     """Build a record from the columns that are named like its fields. ``converted`` gives the other values."""
     columns = {name: row[name] for name in get_annotations(record_type) if name not in converted}
     return record_type(**columns, **converted)

@@ -15,8 +15,6 @@ PostgreSQL refuses to run as root. If apply-ledger runs as root, the server runs
 owns ``data`` and ``socket``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import importlib.metadata
@@ -281,7 +279,7 @@ class Cluster:
         """Return the server's process ID, or None if it is not running."""
         try:
             pid = int((self.data / "postmaster.pid").read_text(encoding="utf-8").partition("\n")[0])
-        except (FileNotFoundError, ValueError):
+        except FileNotFoundError, ValueError:
             return None
         # After a crash, another process may have been given the recorded ID.
         return pid if self._works_in_data_folder(pid) else None

@@ -5,8 +5,6 @@ Errors are classified by SQLSTATE, which is PostgreSQL's five-character error co
 ``_ERRORS`` maps each code to an exception class and to advice for the user.
 """
 
-from __future__ import annotations
-
 import json
 import ssl
 from collections.abc import Iterator, Mapping

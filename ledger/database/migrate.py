@@ -4,8 +4,6 @@ All pending migrations run in a single transaction, so an upgrade either complet
 not supported, because recorded events are never rewritten.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import hmac

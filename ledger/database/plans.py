@@ -8,8 +8,6 @@ This module also stores event *details*, such as the text of an error message. T
 SHA-256 digest of its detail.
 """
 
-from __future__ import annotations
-
 import asyncio
 import io
 import json

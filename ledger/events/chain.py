@@ -8,8 +8,6 @@ truncated, or that all hashes after a change were recomputed. Detecting those ca
 that is stored outside the database.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta

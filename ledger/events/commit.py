@@ -1,7 +1,5 @@
 """Define the commit, which is a request to apply a plan. A commit identifies its plan by checksum and location."""
 
-from __future__ import annotations
-
 import uuid
 from datetime import datetime
 from typing import Annotated, Literal

@@ -11,12 +11,9 @@ the hash chain, and only the event is published. The event contains everything n
 and stays valid without its detail.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import secrets
-from typing import TypeVar
 
 from pydantic import BaseModel
 
@@ -32,8 +29,6 @@ PLACEHOLDER = "The text is kept beside the log."
 
 _DETAILED_KINDS = frozenset(kind for kind, definition in EVENT_KINDS.items() if issubclass(definition.body, Detailed))
 _DIGEST = re.compile(rb'"detail":"([0-9a-f]{64})"')
-
-BodyT = TypeVar("BodyT", bound=Body)
 
 
 class FindingTexts(BaseModel):
@@ -55,7 +50,7 @@ class EventDetail(BaseModel):
     findings: list[FindingTexts] = []
 
 
-def detach_texts(body: BodyT) -> tuple[BodyT, bytes | None]:
+def detach_texts[BodyT: Body](body: BodyT) -> tuple[BodyT, bytes | None]:
     """Split a body into the part that the log records and the bytes of its detail. Most bodies have no detail."""
     if not isinstance(body, Detailed):
         return body, None
@@ -69,7 +64,7 @@ def detach_texts(body: BodyT) -> tuple[BodyT, bytes | None]:
     return recorded, data
 
 
-def attach_texts(body: BodyT, data: bytes | None) -> BodyT:
+def attach_texts[BodyT: Body](body: BodyT, data: bytes | None) -> BodyT:
     """Return a recorded body with its messages restored. Raise ``ValueError`` if ``data`` has the wrong digest."""
     if data is None:
         return body
@@ -84,7 +79,7 @@ def find_detail_digest(event: StoredEvent) -> str | None:
     return match[1].decode() if match else None
 
 
-def _replace_texts(body: BodyT, detail: EventDetail) -> BodyT:
+def _replace_texts[BodyT: Body](body: BodyT, detail: EventDetail) -> BodyT:
     if not isinstance(body, PlanRefused):
         return body.model_copy(update={"message": detail.message or ""})
     findings = []

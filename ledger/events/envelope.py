@@ -4,8 +4,6 @@ The writer builds a :class:`NewEvent`. The database adds the position, the time 
 :class:`StoredEvent`.
 """
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import dataclass
 from datetime import datetime

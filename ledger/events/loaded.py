@@ -1,7 +1,5 @@
 """Parse the bodies of stored events, and combine each event with the parts of the plan that it refers to."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Define the states of a run. ``docs/development/architecture.md`` has the state diagram."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Literal, NamedTuple

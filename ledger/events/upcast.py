@@ -4,8 +4,6 @@ The stored bytes never change, because their hashes cover them. One conversion e
 messages with their secrets (``Detailed.has_unmasked_texts``), so these are masked here.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import AsyncIterable

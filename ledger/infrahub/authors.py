@@ -10,8 +10,6 @@ The metadata of the device itself cannot identify the author, because edits of o
 tasks also update that metadata.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Manage the branches and Proposed Changes of an Infrahub server, and look up the time and author of a merge."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

@@ -18,8 +18,6 @@ only lists the devices that point to the rack. The field on the dependent object
 *dependency* in the code and a *reference* in messages.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

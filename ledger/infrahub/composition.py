@@ -14,8 +14,6 @@ The classification uses only the relationships in the schema, and never the name
   whole devices. A site or a VLAN has other purposes, because other relationships in the schema point to it too.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 from ledger.core.schema import PROFILE_PREFIX, TEMPLATE_PREFIX, DestinationSchema, Relationship

@@ -15,8 +15,6 @@ write. Retries are left to the caller, which first gives Infrahub time to finish
 period).
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

@@ -4,8 +4,6 @@ A failed write raises ``ProvenUnwrittenError`` if there is proof that nothing wa
 raises ``OutcomeUnknownError``, because Infrahub can save a change and still return an error (G5).
 """
 
-from __future__ import annotations
-
 from ledger.core.errors import ApplyLedgerError, Remedy, UnavailableError
 from ledger.core.exit_codes import ExitCode
 from ledger.infrahub.responses import ResponseCause

@@ -7,8 +7,6 @@ bypass the SDK, because it is slow to import: the import would account for a thi
 nothing to write.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math
@@ -18,7 +16,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol
 from urllib.parse import quote
 
 import httpx
@@ -260,8 +258,6 @@ _MAX_EXCERPT = 400
 MAX_ADVISED_WAIT = 30.0
 """Limit on ``Retry-After``, in seconds. A busy Infrahub advises no more than this."""
 
-T = TypeVar("T")
-
 
 class InfrahubGateway:
     """Sends requests to one branch. Create it with :func:`open_gateway`.
@@ -352,10 +348,10 @@ class InfrahubGateway:
         with self._reading("the schema"), self.parsing("the schema"):
             return await self._retry_read(sdk.fetch_schema_document)
 
-    async def _retry_read(self, send: Callable[[], Awaitable[T]]) -> T:
+    async def _retry_read[T](self, send: Callable[[], Awaitable[T]]) -> T:
         return await self._retry(send, when=lambda exchange: exchange.is_transient, write=False)
 
-    async def _retry(self, send: Callable[[], Awaitable[T]], *, when: Callable[[Exchange], bool], write: bool) -> T:
+    async def _retry[T](self, send: Callable[[], Awaitable[T]], *, when: Callable[[Exchange], bool], write: bool) -> T:
         """Repeat ``send`` until it succeeds, fails permanently or runs out of attempts or time."""
         seconds_left = math.inf if write else self._retry_timeout
         any_sent = False
@@ -440,7 +436,7 @@ class InfrahubGateway:
         """Convert the errors that a malformed response causes in the block to a ``DestinationReadError``."""
         try:
             yield
-        except (LookupError, TypeError, ValueError, AttributeError):
+        except LookupError, TypeError, ValueError, AttributeError:
             raise DestinationReadError(
                 f"Could not read {subject} of {self.settings.binding}: a requested field is missing or malformed.",
                 next_action="check that the address is an Infrahub server of a supported version",

@@ -18,8 +18,6 @@ Newest objects        Count  Conclusion
 The listing can be updated only in the first case. In the other cases, all objects of the kind are listed again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, Self

@@ -10,24 +10,19 @@ the missing site by id:
 A newly read object can have dangling links of its own, so these steps are repeated.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Set
-from typing import TypeVar
 
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.nodes import PeerPointer
 
-_Node = TypeVar("_Node")
-
 _MAX_ROUNDS = 12
 
 
-async def resolve_missing_peers(
-    nodes: Mapping[str, dict[str, _Node]],
-    list_peers: Callable[[_Node], Iterable[PeerPointer]],
-    fetch: Callable[[str, Set[str]], Awaitable[Mapping[str, _Node]]],
+async def resolve_missing_peers[Node](
+    nodes: Mapping[str, dict[str, Node]],
+    list_peers: Callable[[Node], Iterable[PeerPointer]],
+    fetch: Callable[[str, Set[str]], Awaitable[Mapping[str, Node]]],
 ) -> None:
     """Add, replace and remove nodes until every peer is among them.
 
@@ -64,8 +59,8 @@ async def resolve_missing_peers(
                     deleted.add(node_id)
 
 
-def _find_broken_links(
-    nodes: Mapping[str, Mapping[str, _Node]], list_peers: Callable[[_Node], Iterable[PeerPointer]]
+def _find_broken_links[Node](
+    nodes: Mapping[str, Mapping[str, Node]], list_peers: Callable[[Node], Iterable[PeerPointer]]
 ) -> list[tuple[PeerPointer, PeerPointer]]:
     """Return each node that has a missing peer, with that peer."""
     links = []

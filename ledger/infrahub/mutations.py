@@ -4,8 +4,6 @@ The text of a mutation is the same for all objects of a kind, and all values are
 therefore cache the parsed mutation, and a value cannot inject GraphQL syntax.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

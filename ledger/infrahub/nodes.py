@@ -5,14 +5,12 @@ Values use the same format as in plan files. A linked object (a *peer*) is ident
 are compared. Two sources can therefore identify the same peer by different fields.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.plan.canonical import Identity, canonical_json_text
@@ -105,7 +103,6 @@ READ_BATCH_SIZE = 200
 
 _MAX_NAME_DEPTH = 3
 
-_Item = TypeVar("_Item")
 NodeKey = tuple[str, Mapping[str, Any]]
 """A kind and the values of some of its fields."""
 
@@ -113,7 +110,7 @@ _EncodedKey = tuple[str, ...]
 """The values of a key in a form that is equal for a plan and a node: one text per field."""
 
 
-def iter_batches(items: Iterable[_Item], size: int) -> Iterator[list[_Item]]:
+def iter_batches[Item](items: Iterable[Item], size: int) -> Iterator[list[Item]]:
     """Yield consecutive lists of at most ``size`` items."""
     iterator = iter(items)
     while batch := list(islice(iterator, size)):

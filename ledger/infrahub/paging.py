@@ -22,8 +22,6 @@ Infrahub's ``at`` parameter reads the data as of a fixed time, but is unsuitable
 server's clock, and it returns the old values together with the current update times.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from itertools import pairwise

@@ -8,8 +8,6 @@ Infrahub ignores a filter whose value is null, so such a filter would match ever
 sends a null filter. It also checks that each returned object has the requested values.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -114,7 +112,7 @@ class InfrahubPeerResolver:
         try:
             nodes = [edge["node"] for edge in get_edges(data[kind])]
             ids = [get_id(node) for node in nodes]
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             raise peer.build_missing_error("Infrahub responded without a list of objects") from None
         for node in nodes:
             if not all(item.matches(node) for item in filters):
@@ -218,7 +216,7 @@ class _Filter:
         try:
             holder = node if self.relationship is None else node[self.relationship]["node"]
             actual = holder["id"] if self.attribute is None else holder[self.attribute.name]["value"]
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             return False
         return same_bytes(actual, self.value)
 

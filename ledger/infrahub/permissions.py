@@ -13,8 +13,6 @@ Infrahub can evaluate permissions itself, but only for an existing branch. We al
 future Proposed Change, so this module reimplements the rules of the server's ``PermissionResolver``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass

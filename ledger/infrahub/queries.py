@@ -5,8 +5,6 @@ is therefore never mistaken for an empty field. Call the parsers inside an ``Inf
 ``InfrahubGateway.parsing`` block, which converts these exceptions to ``DestinationReadError``.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

@@ -9,8 +9,6 @@ truncated list, the reader can ask the server to count the links, but that costs
 reader therefore checks only the lists that a plan changes.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime

@@ -20,8 +20,6 @@ The code distinguishes two kinds of node id. A *recorded id* is stored in the pl
 or delete. A *client id* is chosen by apply-ledger for a new object, as ``destination.py`` explains.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping, Sequence
@@ -185,7 +183,7 @@ def parse_body(content: bytes) -> ResponseBody:
     """Parse a response body. Invalid input is reported through the shape, never by raising."""
     try:
         document = json.loads(content)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         document = None
     if not isinstance(document, dict):
         return ResponseBody(Shape.NOT_JSON, content=content)

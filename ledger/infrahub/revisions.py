@@ -17,8 +17,6 @@ Some changes do not produce a new update time, and need special handling:
   with such an attribute has no revision, unless the whole kind is branch-agnostic.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

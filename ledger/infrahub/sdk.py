@@ -5,8 +5,6 @@ select a branch or a proxy, or turn on a recorder that writes tokens to files. T
 only through explicit arguments. No other module creates an SDK client.
 """
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from typing import Any

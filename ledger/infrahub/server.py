@@ -3,8 +3,6 @@
 A request that fails raises ``DestinationReadError``.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Mapping
@@ -45,7 +43,7 @@ class SchemaCache:
         try:
             content = (self.folder / _get_file_name(url, schema_hash)).read_bytes()
             self._latest[url] = parse_schema(json.loads(content))
-        except (ConfigurationError, OSError, ValueError):  # Includes a file that is only partly written.
+        except ConfigurationError, OSError, ValueError:  # Includes a file that is only partly written.
             return None
         return self._latest[url]
 

@@ -1,7 +1,5 @@
 """Define and validate the settings of a connection to Infrahub."""
 
-from __future__ import annotations
-
 from urllib.parse import urlsplit
 
 from pydantic import BaseModel, ConfigDict, Field, InstanceOf, SecretStr, field_validator

@@ -10,8 +10,6 @@ objects' own, and records their origin only in part:
 The ``source`` therefore only helps to find the template. A caller must compare the values itself.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 

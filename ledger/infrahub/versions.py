@@ -4,8 +4,6 @@ Versions before 1.10 are not supported. They lack the error codes that apply-led
 write (G5, G6).
 """
 
-from __future__ import annotations
-
 import re
 
 from ledger.core.errors import ConfigurationError

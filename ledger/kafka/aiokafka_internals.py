@@ -7,8 +7,6 @@ release and run ``tests/kafka``.
 
 # ruff: noqa: SLF001 - this module exists to contain the private accesses
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

@@ -11,8 +11,6 @@ like any other invalid message, and continues with the next batch.
 The format is described at https://kafka.apache.org/documentation/#recordbatch.
 """
 
-from __future__ import annotations
-
 import hashlib
 import struct
 from collections.abc import Iterator

@@ -10,8 +10,6 @@ ignore the duplicates (G7).
 No producer or consumer creates a topic, even if the brokers would. Only ``kafka init`` knows the right settings.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import ssl

@@ -4,8 +4,6 @@ Kafka gives each commit to only one member of a group. A worker of another ledge
 commits that this ledger then never receives. Each offset is therefore committed with the id of its ledger.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 
@@ -85,7 +83,7 @@ async def check_group(settings: KafkaSettings, ledger_id: str | None) -> SetupWa
             offsets = await fetch_group_offsets(client, settings)
         except UnknownTopicOrPartitionError:
             return None  # A topic that does not exist has no offsets.
-        except (GroupAuthorizationFailedError, TopicAuthorizationFailedError):
+        except GroupAuthorizationFailedError, TopicAuthorizationFailedError:
             return SetupWarning(f"{unchecked}, because this account may not read them.", advice)
 
     if ledger_id is not None:

@@ -5,8 +5,6 @@ headers are CloudEvents attributes in binary mode. A commit refers to its plan b
 does not depend on the size of the plan.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import uuid
@@ -64,7 +62,7 @@ def decode_key(key: bytes | None) -> DestinationBinding | None:
         url, branch = _KEY.validate_json(key or b"")
         binding = DestinationBinding(url=url, branch=branch)
         is_valid = _BRANCH_NAME.fullmatch(branch) is not None and encode_key(binding) == key
-    except (ValidationError, ConfigurationError):
+    except ValidationError, ConfigurationError:
         return None
     return binding if is_valid else None
 
@@ -179,7 +177,7 @@ def _parse_commit(body: bytes) -> PlanCommit:
         raise _build_refusal(
             "The commit's destination is invalid.", "binding", expected="an HTTP or HTTPS URL", found="another value"
         ) from None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise _build_refusal(
             "The message body is not valid JSON.", "body", expected="JSON in UTF-8", found="something else"
         ) from None

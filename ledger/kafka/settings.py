@@ -1,7 +1,5 @@
 """Define the ``[kafka]`` settings. This module does not import aiokafka, which is slow to load."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Literal, Self
 

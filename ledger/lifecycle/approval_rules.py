@@ -16,8 +16,6 @@ This module also finds writes to branch-agnostic data, which Infrahub shares bet
 be reviewed in a Proposed Change. If Proposed Changes are required, a person must approve the write instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence, Set
 
 from ledger.core.errors import ConfigurationError, RefusalError

@@ -10,8 +10,6 @@ response. For example, the following event has the cause ``permission_denied``::
 The cause is stored in the table ``ledger.operation``, so changing the classification requires a database migration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from enum import StrEnum
 

@@ -3,8 +3,6 @@
 The model is built from the ledger's events. It says who set the freeze, when and why.
 """
 
-from __future__ import annotations
-
 import shlex
 from datetime import UTC, datetime
 

@@ -12,8 +12,6 @@ The ``precedence`` setting is not compared. That setting only decides which sour
 policy stricter or weaker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from fnmatch import fnmatchcase
 

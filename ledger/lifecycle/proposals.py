@@ -5,8 +5,6 @@ default branch records the commit, any approvals or rejections, and the progress
 separate branch records the writes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from datetime import datetime
 from typing import Literal

@@ -6,8 +6,6 @@ later syncs keep finding that the same value has to be written again.
 Both types of write can be found in the ledger's existing derived tables, so retries need no additional storage.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Any

@@ -6,8 +6,6 @@ Two other components also derive a run's state from events, and must agree with 
 - The ``verify`` command derives the state separately, so that its check of the event log is independent.
 """
 
-from __future__ import annotations
-
 from typing import Any, assert_never
 
 from ledger.core.principal import ProofFields

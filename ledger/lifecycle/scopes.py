@@ -11,8 +11,6 @@ This module trusts the information in the plan. The writer also checks the plan 
 ``admission/scope.py``.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -13,8 +13,6 @@ The ledger itself can lose events, for example in a database failover. The log t
 an operator runs ``accept-loss``, the loss also counts as a server change (ADR 0053).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from datetime import datetime
 

@@ -24,8 +24,6 @@ A transfer is refused while a plan of the old source is waiting for approval or 
 assigns ownership to the old source name, and a committed plan cannot be modified (G1).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -12,8 +12,6 @@ NetBox changes to ``C`` after the write   ``C`` is written because NetBox is the
 ========================================  ========================================================================
 """
 
-from __future__ import annotations
-
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict

@@ -6,8 +6,6 @@ to check that the values are still the ones that she saw. The module ``choices``
 affects later syncs.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.core.principal import Principal

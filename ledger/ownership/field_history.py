@@ -18,8 +18,6 @@ automatically, because the rules in force would then differ from the operator's 
 allows nothing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 

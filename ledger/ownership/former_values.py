@@ -10,8 +10,6 @@ written, because its change is still waiting, was rejected or withdrawn, or was 
 :class:`PlanSearch` finds such values in the stored plans.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Sequence

@@ -3,8 +3,6 @@
 The pairs come from the schema that is recorded in the event log (ADR 0054).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 

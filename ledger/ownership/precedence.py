@@ -8,8 +8,6 @@ Both sides of a one-to-one link must have the same owner. If different entries c
 entry applies to both.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Iterable, Iterator

@@ -11,8 +11,6 @@ the spreadsheet supplies the field again. Released values are stored as a ``Clai
 and ``peers`` are set.
 """
 
-from __future__ import annotations
-
 from ledger.ownership.baseline import Baseline
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import Claim

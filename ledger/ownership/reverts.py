@@ -8,8 +8,6 @@ spreadsheet.
 All functions modify their ``owned`` argument in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Container
 
 from ledger.ownership.releases import add_values

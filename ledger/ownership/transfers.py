@@ -4,8 +4,6 @@ For example, after the sync ``sheet`` is renamed to ``assets``, a transfer makes
 that ``sheet`` owned. The public functions modify their ``owned`` argument in place.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from ledger.events.bodies.policy import Precedence

@@ -6,8 +6,6 @@ The names in ``__all__`` are the public API. They are imported on first use, so 
 load the whole package.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 

@@ -10,8 +10,6 @@ In memory, these three records form one :class:`Change`. :func:`join_records` bu
 :func:`build_records` converts changes back into records.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace

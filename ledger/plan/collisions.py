@@ -16,8 +16,6 @@ The parts of a key are compared in the same way as in Infrahub:
 * An object's key is not compared if it contains an unknown value or an empty relationship.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Mapping, Sequence
 from dataclasses import dataclass, field

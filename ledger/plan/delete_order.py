@@ -20,8 +20,6 @@ minor kinds come last. These are components, such as ports, and objects that lin
 The order is computed from the plan alone, so a review needs no connection to Infrahub.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple

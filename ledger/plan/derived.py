@@ -12,8 +12,6 @@ An artifact can also be deleted while its device remains, for example when the a
 case, the artifact is treated as an ordinary object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 
 from ledger.plan.model import RemovedObject

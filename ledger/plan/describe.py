@@ -3,8 +3,6 @@
 Plans are untrusted, so names and values are escaped and truncated, and secret values are masked (G12).
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import defaultdict

@@ -9,8 +9,6 @@ The plan format uses the action ``skip`` in all four cases. To distinguish them,
 whenever it skips a change.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from typing import Literal, get_args
 

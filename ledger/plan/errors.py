@@ -3,8 +3,6 @@
 Each error states what was checked, what was expected and what was found (G11).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

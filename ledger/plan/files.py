@@ -4,8 +4,6 @@ A new plan's files are written atomically. Paths are validated before reading, b
 trusted.
 """
 
-from __future__ import annotations
-
 import contextlib
 import io
 import os
@@ -167,7 +165,7 @@ def resolve_inside(run_dir: Path, relative: str) -> Path:
     path = run_dir / require_inside(relative)
     try:
         inside = path.resolve().is_relative_to(run_dir.resolve())
-    except (OSError, RuntimeError) as exc:  # Before Python 3.13, a symlink loop raises RuntimeError.
+    except OSError as exc:
         raise unreadable_error(path, "its symbolic links cannot be followed") from exc
     if not inside:
         raise _outside_run_error(relative, "a symbolic link that leads out of the run directory")

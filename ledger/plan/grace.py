@@ -7,8 +7,6 @@ Three switches with 48 ports each would already fill 147 lines. Users therefore 
 groups the objects by due date and kind.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from datetime import UTC, datetime, timedelta

@@ -21,8 +21,6 @@ id may be missing from ``identifiers`` in these cases:
 Both checks assume that the ``schema`` argument defines the operation's kind.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Sequence
 from typing import Any
 

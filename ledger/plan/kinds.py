@@ -7,12 +7,10 @@ A plan names the kind of each object, and also the kinds of the objects that it 
     {"name": "eth0", "host": {"peer_kind": "LabServer", "identity": {"name": "h1"}}}
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_text
@@ -20,8 +18,6 @@ from ledger.plan.changes import Change
 from ledger.plan.claims import Claim
 from ledger.plan.describe import is_reference
 from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
-
-_T = TypeVar("_T")
 
 
 def collect_kinds(change: Change) -> set[str]:
@@ -63,7 +59,7 @@ class KindRenames:
         """Return the new name of a kind, or the same one if it was not renamed."""
         return self.names.get(kind, kind)
 
-    def translate_paths(self, values: Mapping[str, _T]) -> dict[str, _T]:
+    def translate_paths[T](self, values: Mapping[str, T]) -> dict[str, T]:
         """Translate keys of the form ``Kind`` or ``Kind.field``."""
         translated = {}
         for path, value in values.items():
@@ -117,7 +113,7 @@ class KindRenames:
         # Admission does not parse a row key, and one from another tool must not stop the projection.
         try:
             return canonical_json_text(self.translate_identity(canonical_identity(json.loads(text), kind="")))
-        except (ApplyLedgerError, AttributeError, RecursionError, TypeError, ValueError):
+        except ApplyLedgerError, AttributeError, RecursionError, TypeError, ValueError:
             return text
 
     def _translate_reference(self, reference: RelationshipReference) -> RelationshipReference:

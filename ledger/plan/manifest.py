@@ -1,7 +1,5 @@
 """Define and parse ``plan/manifest.json``, which contains a plan's metadata, format version and checksums."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Mapping
 from datetime import datetime, timedelta
@@ -151,7 +149,7 @@ def _require_no_credentials(binding: DestinationBinding) -> DestinationBinding:
     try:
         binding.normalised()  # Called only for its errors.
         parts = urlsplit(binding.url)
-    except (ConfigurationError, ValueError):
+    except ConfigurationError, ValueError:
         raise ValueError("url is not an absolute http or https URL") from None
     if parts.username is not None or parts.password is not None or parts.fragment:
         raise ValueError("url contains user information or a fragment")

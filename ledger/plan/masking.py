@@ -9,15 +9,13 @@ message can also quote the whole input in Python syntax, or omit the middle of a
 therefore searches for fragments of each secret, in both plain and escaped form.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 import re
 from abc import abstractmethod
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import groupby
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from pydantic import BaseModel
 
@@ -31,8 +29,6 @@ from ledger.plan.describe import (
     mask_identity,
     mask_value,
 )
-
-T = TypeVar("T")
 
 _PIECE_LENGTH = 8
 """The shortest fragment of a secret that is masked. A shorter secret is masked only as a whole word."""
@@ -49,7 +45,7 @@ class Maskable(View):
         """Return a copy with secrets masked."""
 
 
-def mask_result(result: T) -> T:
+def mask_result[T](result: T) -> T:
     """Return a result with every :class:`Maskable` in it masked. A part that has none is not copied."""
     return cast(T, _mask_item(result))
 

@@ -9,8 +9,6 @@ removes. A *recorded* delete appears in the plan for information only: it has no
 An object can need more than one write. It then has one *main* operation, and additional updates called *steps*.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence, Set
 from typing import Annotated, Any, Final, Literal, Self

@@ -4,8 +4,6 @@
 verified are the bytes that are applied (G1).
 """
 
-from __future__ import annotations
-
 import io
 import os
 import stat
@@ -16,7 +14,7 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import filterfalse, pairwise
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -73,8 +71,6 @@ MAX_INVALID_LINES = 100
 """The number of invalid lines after which the rest of a file is not checked."""
 
 _MAX_LISTED_REFERENCES = 20
-
-_Record = TypeVar("_Record", PlannedOperation, CoverageLine, ClaimChange)
 
 
 class _Place(BaseModel):
@@ -326,11 +322,11 @@ def require_applicable(manifest: PlanManifest) -> None:
         )
 
 
-def _parse_lines(
-    model: type[_Record], lines: Iterable[tuple[int, bytes]], name: str
-) -> tuple[tuple[_Record, ...], list[Finding]]:
+def _parse_lines[Record: (PlannedOperation, CoverageLine, ClaimChange)](
+    model: type[Record], lines: Iterable[tuple[int, bytes]], name: str
+) -> tuple[tuple[Record, ...], list[Finding]]:
     """Return the records of the valid numbered lines of the file ``name``, and a finding for each invalid line."""
-    records: list[_Record] = []
+    records: list[Record] = []
     findings: list[Finding] = []
     pool = ValuePool()
     for number, line in lines:
@@ -349,7 +345,7 @@ def _parse_lines(
     return tuple(records), findings
 
 
-def _parse_line(model: type[_Record], line: bytes) -> _Record:
+def _parse_line[Record: (PlannedOperation, CoverageLine, ClaimChange)](model: type[Record], line: bytes) -> Record:
     """Return the record on a line, or raise a ``ValueError`` that says what was found instead."""
     if line.isspace():
         raise ValueError("a blank line")

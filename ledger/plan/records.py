@@ -5,8 +5,6 @@ The old values were read from Infrahub during planning. The new values are the o
 Audits call these functions on records that may be corrupt, so malformed input gives an empty result, not an error.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
@@ -48,7 +46,7 @@ def parse_cascade(record: Mapping[str, Any]) -> list[RemovedObject]:
     """Return the objects that an operation record removes. Only an executed delete has any."""
     try:
         return [RemovedObject.model_validate(item) for item in record.get("cascade", ())]
-    except (ValidationError, TypeError):
+    except ValidationError, TypeError:
         return []
 
 
@@ -102,7 +100,7 @@ def encode_old_and_new(record: Mapping[str, Any], coverage: Mapping[str, Any] | 
 def _parse_record(line: bytes) -> dict[str, Any]:
     try:
         value = json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return value if isinstance(value, dict) else {}
 

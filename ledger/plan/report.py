@@ -6,8 +6,6 @@ A *problem* is something that prevents a change from being applied, such as an i
 root cause are reported together as one problem.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterable
 from typing import Any, Literal

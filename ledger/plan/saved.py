@@ -4,8 +4,6 @@ The files are verified in the same way as when the plan is applied. A plan that 
 it can be parsed. Its ``problems`` attribute then lists the failures.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress

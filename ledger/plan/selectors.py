@@ -13,8 +13,6 @@ All of these forms select the same interface::
 conflicts. To search the ledger instead, use ``ledger.audit.lookup``, which also matches former names and field values.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shlex
@@ -22,7 +20,7 @@ from collections import defaultdict
 from collections.abc import Callable, Container, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Any, Protocol
 
 from ledger.core.errors import UsageError
 from ledger.core.text import with_close_match
@@ -42,10 +40,6 @@ _PAIR = re.compile(r"[\w.]+=")
 class _Named(Protocol):
     @property
     def name(self) -> str: ...
-
-
-T = TypeVar("T")
-_NamedT = TypeVar("_NamedT", bound=_Named)
 
 
 @dataclass(frozen=True, slots=True)
@@ -175,7 +169,7 @@ def _require_storable(identity: Identity) -> None:
 def _parse_json(text: str) -> Any:
     try:
         return json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 
@@ -188,7 +182,7 @@ def _build_usage_error(message: str) -> UsageError:
 # Matching
 
 
-def match_name(name: str, candidates: Sequence[_NamedT]) -> list[_NamedT]:
+def match_name[NamedT: _Named](name: str, candidates: Sequence[NamedT]) -> list[NamedT]:
     """Return the candidates with this name, or else those whose name ends with it. The exact case is preferred."""
     folded = name.casefold()
     exact = [item for item in candidates if item.name == name]
@@ -223,14 +217,14 @@ def iter_leaves(value: Any) -> Iterator[str]:
 
 
 @dataclass(frozen=True, slots=True)
-class _Entry(Generic[T]):
+class _Entry[T]:
     item: T
     kind: str
     name: str
     identity: Identity
 
 
-class ObjectIndex(Generic[T]):
+class ObjectIndex[T]:
     """Finds items, such as changes or conflicts, by the object that they are about.
 
     ``expand_kind`` returns the kinds that a kind in a term stands for. With a schema, a generic stands for several.

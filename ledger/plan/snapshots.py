@@ -11,8 +11,6 @@ runs.
 value was lost on the way to the file, the digests differ and the plan is not applied.
 """
 
-from __future__ import annotations
-
 import contextlib
 import hashlib
 from collections.abc import Iterator, Mapping

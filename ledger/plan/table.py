@@ -4,8 +4,6 @@ The table is derived from the plan, and is not used when the plan is applied. It
 infrahub-sync writes. Columns that infrahub-sync defines but does not fill are left empty here too.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Mapping
 from itertools import islice

@@ -7,8 +7,6 @@ A file that passes this test is safe to read in the main process, because a seco
 first.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import resource

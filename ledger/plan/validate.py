@@ -7,8 +7,6 @@ Validation runs during planning. It runs again before the first write, because t
 tool may have written the plan. Errors are returned rather than raised, so that one attempt reports all of them (G11).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Normalise, compare and validate attribute values, based on the behaviour of Infrahub 1.11.9."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping
@@ -234,7 +232,7 @@ def _decode_text(value: Any) -> Any:
     """Decode a value if it is JSON text or empty, which Infrahub accepts for a list or a mapping and stores as text."""
     try:
         return json.loads(value or "[]") if isinstance(value, str) else value
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return value
 
 

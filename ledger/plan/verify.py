@@ -6,8 +6,6 @@ None of these checks can be overridden. The plan's destination URL and branch ar
 because a user can override that check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any

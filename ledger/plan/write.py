@@ -4,8 +4,6 @@ The manifest file contains the plan's checksum. It is written last, so a plan th
 existing ``plan/`` directory is never overwritten, because it may have been reviewed.
 """
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime

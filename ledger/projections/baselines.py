@@ -13,8 +13,6 @@ uses the source's *claim* on ``sw1``, which lists the values that the source sup
 claim yet, the module finds the other end in the ledger's copy of the Infrahub schema.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Sequence

@@ -8,8 +8,6 @@ When a branch is merged, the branch's events are replayed to update the rows of 
 rows in ``ownership`` are not used for this update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -16,8 +16,6 @@ The plan describes ``eth0`` as it was before the run began. An earlier operation
 unplugged or deleted the interface's cable. In that case, the delete adds no history row for the link to the cable.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping

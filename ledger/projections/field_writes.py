@@ -12,8 +12,6 @@ Writes are processed in batches. The rows for each write are computed from the s
 writes in the same batch. The resulting rows therefore do not depend on the batch size (G9).
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable, Mapping, Sequence

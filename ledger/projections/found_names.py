@@ -12,8 +12,6 @@ then reads the names again. A real mismatch is still reported: if the plan had t
 history flags the rename itself.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple

@@ -29,8 +29,6 @@ This module cannot identify an object that first appears in a later event. ``ide
 identifies such objects when the history is read.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ differ between sources, change in a rename, or be reused by another object. The 
 changes. Both tables are therefore keyed by node id, and names are used only to look up that id.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterable, Sequence

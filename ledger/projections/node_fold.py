@@ -8,8 +8,6 @@
 - When a branch is merged, the branch's events are replayed in the same way. See the module ``branches``.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ The written values come only from plans that the writer has accepted. The writer
 value of a Password attribute, so such values never reach the table (G12).
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime

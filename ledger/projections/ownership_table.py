@@ -5,8 +5,6 @@ current version and adds a new version. The ownership at any earlier point in th
 module ``claims`` decides what changes, and this module stores the result.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple, Self

@@ -4,15 +4,13 @@ Each event is loaded together with the related lines of its plan. This module al
 which a page is applied to the tables.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, PinnedSession, Record, Session
@@ -37,7 +35,6 @@ from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.model import PlannedOperation
 
-T = TypeVar("T")
 PAGE_SIZE = 2000
 """The number of events that one transaction folds."""
 
@@ -90,7 +87,7 @@ async def read_page(session: Session, binding_id: int, after: int, limit: int) -
     rows = await session.fetch_all("projection_page", binding_id, after, limit)
     events = await load_details(session, [parse_event(row[: len(EVENT_COLUMNS)]) for row in rows])
     # Parse in a thread, so that a writer can renew its lease meanwhile.
-    page = await asyncio.to_thread(lambda: list(map(_load_event, events, rows)))
+    page = await asyncio.to_thread(lambda: list(map(_load_event, events, rows, strict=True)))
     for index, row in enumerate(rows):
         if row["kind"] == EventKind.APPROVAL_REQUESTED and row["plan_checksum"] is not None:
             changes = await _count_planned_changes(session, page[index], row["plan_checksum"])
@@ -133,7 +130,7 @@ async def _count_planned_changes(session: Session, loaded: LoadedEvent, checksum
     return counter.build(claims=len(claims))
 
 
-def parse_lines(lines: Iterable[bytes], parse: Callable[[bytes], T]) -> list[T]:
+def parse_lines[T](lines: Iterable[bytes], parse: Callable[[bytes], T]) -> list[T]:
     """Parse the lines of a stored plan. Skip invalid lines, which were edited and which ``verify`` reports."""
     records = []
     for line in lines:

@@ -6,13 +6,11 @@ The writer validated every line before storing the plan. A line that cannot be p
 the database. This module skips such a line, and the ``verify`` command reports the edit.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from itertools import islice
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, Field
 
@@ -22,7 +20,6 @@ from ledger.plan.coverage import Difference
 from ledger.plan.model import DECODED, PlannedOperation
 from ledger.projections.page import Transaction, parse_lines
 
-T = TypeVar("T")
 BATCH_SIZE = 1000
 """The number of plan lines or nodes that a fold has in memory at once."""
 
@@ -64,14 +61,14 @@ def iter_observed_updates(tx: Transaction, checksum: str) -> AsyncIterator[list[
     return _parse_batches(lines, ObservedUpdate.model_validate_json)
 
 
-def split_batches(items: Iterable[T]) -> Iterator[list[T]]:
+def split_batches[T](items: Iterable[T]) -> Iterator[list[T]]:
     """Yield lists of up to :data:`BATCH_SIZE` items."""
     remaining = iter(items)
     while batch := list(islice(remaining, BATCH_SIZE)):
         yield batch
 
 
-async def _parse_batches(lines: AsyncIterator[bytes], parse: Callable[[bytes], T]) -> AsyncIterator[list[T]]:
+async def _parse_batches[T](lines: AsyncIterator[bytes], parse: Callable[[bytes], T]) -> AsyncIterator[list[T]]:
     batch: list[bytes] = []
     async for line in lines:
         batch.append(line)

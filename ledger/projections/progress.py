@@ -23,8 +23,6 @@ Claims and operations refer to an object by an id called the *target*. For an ex
 object's Infrahub id. For a new object, the target is the id of the operation that creates the object.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field

@@ -5,13 +5,11 @@ single transaction, a projector locks the cursor, applies the next batch of even
 cursor. Any number of projectors can therefore run at once, and each event is applied exactly once.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ledger.core.errors import TamperingError
 from ledger.database.connections import Connection, Session, transaction
@@ -20,7 +18,6 @@ from ledger.projections.node_fold import fold_nodes
 from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.run_tables import fold_runs
 
-T = TypeVar("T")
 _LOCK_POLL_SECONDS = 0.05
 
 
@@ -130,7 +127,7 @@ class Projector:
             raise build_mismatch_error(binding_id, row["position"])
         return row["head_position"], row["position"] or 0
 
-    async def _run_locked(self, binding_id: int, func: Callable[[Transaction, Cursor], Awaitable[T]]) -> T:
+    async def _run_locked[T](self, binding_id: int, func: Callable[[Transaction, Cursor], Awaitable[T]]) -> T:
         async def run(connection: Connection) -> T:
             async with transaction(connection):
                 tx = Transaction(connection, binding_id)

@@ -3,8 +3,6 @@
 The rules for computing a run's state are in :mod:`ledger.lifecycle.run_fold`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Iterable

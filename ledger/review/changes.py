@@ -6,8 +6,6 @@ Secret values must be masked (guarantee G12). Infrahub's schema is not available
 recognised by their names.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Sequence

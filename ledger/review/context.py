@@ -4,8 +4,6 @@
 ledger, such as whether the plan has been committed or approved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Sort, count and name the objects that a plan would delete, so that a review can display them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from typing import Any

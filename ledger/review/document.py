@@ -1,7 +1,5 @@
 """The JSON output of ``apply-ledger show``. Secret values are masked, and nothing is truncated."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from typing import Any

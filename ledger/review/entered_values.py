@@ -1,7 +1,5 @@
 """Name the values and links that people have entered in Infrahub, and that a plan's deletes would take."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

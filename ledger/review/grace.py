@@ -4,8 +4,6 @@ With the ``prune_after`` setting, an object that disappears from its source is d
 grace period. The list appears in the review of a plan and in the status of a sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rich.text import Text

@@ -4,8 +4,6 @@ Such a reason is called a *hold*. For example, a plan may have one hold because 
 hold because it overwrites a manual edit. A review lists the affected changes under each hold.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """A searchable list of a plan's changes, for the HTTP API and the dashboard."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from dataclasses import dataclass

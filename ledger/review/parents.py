@@ -22,8 +22,6 @@ switches, whereas a rejection that names a switch or a port keeps the cable, if 
 cable a part of its ports.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """A printer that indents and wraps the lines of a plan review, and writes them to the console in batches."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from rich.console import Console, RenderableType

@@ -11,8 +11,6 @@ escaped, and is never treated as markup. In Markdown, such text appears only in 
 formatting, links or @mentions.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager

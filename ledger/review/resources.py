@@ -5,8 +5,6 @@ most lists are truncated after :data:`SUMMARY_LIMIT` entries. The ``detail`` arg
 values.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence

@@ -8,8 +8,6 @@ shielded from task cancellation. After a lost connection, the append is retried 
 stored twice. An append is never retried if the lease was lost, or if the events conflict with the ledger.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Infrahub can reuse the name of a deleted branch. The ledger therefore tracks the
 a :class:`BranchLife`.
 """
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from typing import Any

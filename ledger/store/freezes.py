@@ -1,7 +1,5 @@
 """Start, end or look up a change freeze, during which apply-ledger starts no new writes to an Infrahub branch."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import datetime

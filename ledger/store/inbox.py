@@ -4,8 +4,6 @@ A command asks the writer to do something, such as apply a plan, resume a run or
 the Kafka messages that were refused instead of being queued (G10).
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

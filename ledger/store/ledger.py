@@ -1,7 +1,5 @@
 """Open a connection pool to the ledger database, and provide the ledger's queries grouped by subject (ADR 0020)."""
 
-from __future__ import annotations
-
 from datetime import datetime
 from typing import NamedTuple, Self
 

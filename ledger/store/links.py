@@ -3,8 +3,6 @@
 The queries read the ledger's derived tables (projections), which may not include the latest events yet.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict
 from collections.abc import Collection

@@ -5,8 +5,6 @@ for example in local files and in Kafka. If the log no longer contains a head th
 lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime

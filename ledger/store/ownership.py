@@ -1,7 +1,5 @@
 """Query which sources supply and own each field, either now or at an earlier point in the event log."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import time

@@ -1,7 +1,5 @@
 """Query the recorded policy of each Infrahub branch, such as its approval rules and its limit on deletes."""
 
-from __future__ import annotations
-
 from ledger.database.connections import Session
 from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.lifecycle.policy_comparison import inherit_policy

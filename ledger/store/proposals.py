@@ -4,8 +4,6 @@ The state of a Proposed Change is read directly from the event log. The derived 
 because other database roles can modify those tables.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 These queries help to detect that a server has been moved, replaced or restored from a backup.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Query the history of each source, such as its last applied plan and its ownership transfers."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Create, look up and revoke API tokens. The database stores a hash of each token, and never the token itself."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime

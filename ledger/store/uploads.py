@@ -3,8 +3,6 @@
 Each upload is stored together with the plan's commit (the request to apply the plan), which identifies the uploader.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

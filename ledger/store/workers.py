@@ -4,8 +4,6 @@ This state includes the workers' heartbeats, the queues of unsent notifications,
 to Kafka. This module also queries the values for metrics.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
@@ -77,7 +75,12 @@ class WorkerQueries:
     async def list_live(self) -> list[LiveWorker]:
         """Return the workers with a current heartbeat."""
         rows = await self._session.fetch_all("live_workers")
-        return [LiveWorker(**(dict(row) | {"serves": tuple(row["serves"])})) for row in rows]
+        workers = []
+        for row in rows:
+            fields = dict(row)
+            fields["serves"] = tuple(row["serves"])
+            workers.append(LiveWorker(**fields))
+        return workers
 
     async def is_served(self, binding: BindingRow) -> bool:
         """Return whether a process holds the binding's lease or is a worker that serves it."""

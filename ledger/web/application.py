@@ -3,8 +3,6 @@
 This module connects to the ledger, registers the routes, logs requests and adds security headers to every response.
 """
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -7,8 +7,6 @@ The database stores only hashes of the tokens, so somebody who reads the databas
 checked against the database on every request, so all server processes agree on which tokens are valid.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import secrets

@@ -9,8 +9,6 @@
 Sign-ins are rare, so the provider's metadata and keys are fetched each time. A rotated key takes effect at once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import hmac

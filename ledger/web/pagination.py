@@ -5,15 +5,13 @@ a checksum but no signature. The checksum also covers the list's name and filter
 *scope*. The server can therefore detect both a corrupted cursor and a cursor from a different list.
 """
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import astuple
 from datetime import UTC, datetime
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from pydantic import AfterValidator, AwareDatetime
 from starlette.responses import Response, StreamingResponse
@@ -49,16 +47,15 @@ _CHECKSUM_SIZE = 8
 _MAX_INTEGER = 2**63 - 1
 
 Part = int | str | datetime
-T = TypeVar("T")
 
 
-def build_page(items: list[T], limit: int, scope: Sequence[Any], get_key: Callable[[T], Sequence[Part]]) -> Page[T]:
+def build_page[T](items: list[T], limit: int, scope: Sequence[Any], get_key: Callable[[T], Sequence[Part]]) -> Page[T]:
     """Return a page of ``limit`` items. Read one item more than that, which shows whether the list continues."""
     cursor = encode_cursor(scope, get_key(items[limit - 1])) if len(items) > limit else None
     return Page(items=items[:limit], next=cursor)
 
 
-def paginate_list(items: Sequence[T], cursor: str | None, limit: int, scope: Sequence[Any]) -> Page[T]:
+def paginate_list[T](items: Sequence[T], cursor: str | None, limit: int, scope: Sequence[Any]) -> Page[T]:
     """Return a page of a list that is in memory as a whole. Its cursor is an offset."""
     start = decode_cursor(cursor, scope, (int,))[0] if cursor else 0
     end = start + limit
@@ -129,7 +126,7 @@ def decode_cursor(cursor: str, scope: Sequence[Any], kinds: Sequence[type[Part]]
         if data[:_CHECKSUM_SIZE] != _compute_checksum(scope, payload):
             raise ValueError(cursor)
         return tuple(_decode_part(value, kind) for value, kind in zip(json.loads(payload), kinds, strict=True))
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         raise UsageError(
             "The cursor is malformed, or belongs to a different list or different filters.",
             next_action="start again without a cursor",

@@ -3,8 +3,6 @@
 The API returns the problem details as JSON, and the dashboard shows them on an error page.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from http import HTTPStatus
 from typing import Any

@@ -17,8 +17,6 @@ Mappings that ``init`` has generated must keep their meaning. :class:`BlankAware
 that rely on Jinja's defaults.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Mapping
 from functools import wraps

@@ -8,8 +8,6 @@ because ignoring the key would change the plan:
   ``updateOnly`` instead of ``update_only``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

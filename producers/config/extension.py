@@ -3,8 +3,6 @@
 The schema extension is a file beside the configuration. It adds the kinds and fields that the mapping needs.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from pathlib import Path
 from typing import Any
@@ -140,6 +138,6 @@ class SchemaExtension:
             extensions = document.get("extensions") or {}
             stated += extensions.get("nodes") or ()
             definitions = [_KindDefinition.model_validate(item) for item in stated]
-        except (ApplyLedgerError, OSError, ValueError, yaml.YAMLError, AttributeError, KeyError, TypeError):
+        except ApplyLedgerError, OSError, ValueError, yaml.YAMLError, AttributeError, KeyError, TypeError:
             return []
         return [definition for definition in definitions if definition.state != "absent"]

@@ -17,8 +17,6 @@ operation such as ``not contains`` matches if no item equals the filter's value.
 therefore matches ``not contains`` on ``tags.slug``.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections.abc import Callable, Mapping
@@ -160,7 +158,7 @@ def _find_unmet_requirement(condition: FilterTable) -> str | None:
 def _is_whole_number(value: Any) -> bool:
     try:
         int(value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return False
     return True
 
@@ -179,7 +177,7 @@ def _is_network(value: Any) -> bool:
         return False
     try:
         return is_ip_within(value, value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
 
 

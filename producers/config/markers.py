@@ -7,8 +7,6 @@ For example, with ``na_values: [TBD]``, the row ``{"Name": "sw1 ", "Rack": "tbd"
 its rack unchanged.
 """
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ The models ignore unknown keys, and :mod:`producers.config.checks` reports those
 apply-ledger accepts ``static: false`` and ``static: 0`` as constant values for a field.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field

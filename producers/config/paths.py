@@ -9,8 +9,6 @@ both of these rows::
 If a row has both forms, the nested value is used. No other character is special, so a path needs no quoting.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any

@@ -4,8 +4,6 @@ The rules for recognising a secret by its name are in :mod:`ledger.core.secret_n
 :mod:`ledger.core.labelled_passwords`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping

@@ -4,8 +4,6 @@ This module hides credentials, replaces each ``${NAME}`` with that environment v
 branch of the Infrahub server.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import Any

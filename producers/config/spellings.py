@@ -15,19 +15,16 @@ Each rule normalises both names and then compares them exactly. The rule ``hostn
 names have a domain. There is no fuzzy matching.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from typing import Generic, Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from netutils.constants import BASE_INTERFACES
 from netutils.interface import split_interface
 
 MatchRule = Literal["ignore_case", "hostname", "interface", "address"]
 
-_Item = TypeVar("_Item")
 
 # Case tells only POS ("PO") from a port channel ("Po"), so an exact prefix is looked up first.
 _FOLDED_INTERFACES = {prefix.casefold(): name for prefix, name in BASE_INTERFACES.items() if prefix != "PO"}
@@ -105,7 +102,7 @@ _READERS: Mapping[MatchRule, Callable[[str], Spelling]] = {
 }
 
 
-class SpellingIndex(Generic[_Item]):
+class SpellingIndex[Item]:
     """Finds items by a key of several parts, each of which is compared by its own rule.
 
     Args:
@@ -114,14 +111,14 @@ class SpellingIndex(Generic[_Item]):
 
     def __init__(self, rules: Sequence[MatchRule | None]) -> None:
         self._rules = rules
-        self._by_stems: dict[tuple[Hashable, ...], list[tuple[Sequence[Hashable], _Item]]] = defaultdict(list)
+        self._by_stems: dict[tuple[Hashable, ...], list[tuple[Sequence[Hashable], Item]]] = defaultdict(list)
 
-    def add(self, key: Sequence[Hashable], item: _Item) -> None:
+    def add(self, key: Sequence[Hashable], item: Item) -> None:
         """Add an item under its key."""
         stems = tuple(spelling.stem for spelling in self._read(key))
         self._by_stems[stems].append((key, item))
 
-    def find(self, key: Sequence[Hashable]) -> list[_Item]:
+    def find(self, key: Sequence[Hashable]) -> list[Item]:
         """Return the items that have exactly this key or, if there are none, those that have another spelling of it."""
         wanted = self._read(key)
         candidates = self._by_stems.get(tuple(spelling.stem for spelling in wanted), [])
@@ -131,7 +128,7 @@ class SpellingIndex(Generic[_Item]):
         trimmed = [item for other, item in candidates if _trim(other) == _trim(key)]
         if trimmed:
             return trimmed
-        return [item for other, item in candidates if all(map(Spelling.fits, wanted, self._read(other)))]
+        return [item for other, item in candidates if all(map(Spelling.fits, wanted, self._read(other), strict=False))]
 
     def _read(self, key: Sequence[Hashable]) -> list[Spelling]:
         return [read_spelling(rule, part) for rule, part in zip(self._rules, key, strict=True)]

@@ -15,8 +15,6 @@ is true for values such as ``N/A``, and ``serial | omit_unknown`` is short for
 Unlike in plain Jinja, a blank never becomes 0, and a null never becomes the text "None" (see ``blanks``).
 """
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from collections import Counter

@@ -8,8 +8,6 @@ Source data, including YAML documents that list objects, is read by other module
 types of values as a standard YAML parser does.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable
 from contextlib import suppress
@@ -46,7 +44,7 @@ def parse_yaml(text: str) -> Any:
             return yaml.load(text, Loader=_LibyamlLoader)  # noqa: S506  It has a SafeConstructor.
     try:
         return yaml.load(text, Loader=_PythonLoader)  # noqa: S506  It has a SafeConstructor.
-    except (RecursionError, ValueError, OverflowError):
+    except RecursionError, ValueError, OverflowError:
         raise yaml.YAMLError("The text is nested too deeply, or has an invalid escape sequence.") from None
 
 
@@ -63,7 +61,7 @@ class _StrictConstructor(SafeConstructor):
     def construct_object(self, node: yaml.Node, deep: bool = False) -> Any:
         try:
             return super().construct_object(node, deep=deep)
-        except (ValueError, LookupError, AttributeError, OverflowError):
+        except ValueError, LookupError, AttributeError, OverflowError:
             # PyYAML lets the errors of date(), int() and float() escape, for example for 2026-02-30.
             problem = f"an invalid {node.tag.rpartition(':')[2]} (quote it if it is text)"
             raise ConstructorError(None, None, problem, node.start_mark) from None

@@ -7,8 +7,6 @@ sets the device's description. The result is a single ``DeclaredObject`` with th
 Errors are collected instead of raised, so that the user sees all errors at once.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple

@@ -7,8 +7,6 @@ The plan includes an operation that creates the copy, with only its key and its 
 as an upsert. It therefore finds the interface that Infrahub has just created from the template, and adds no duplicate.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from ledger.core.schema import TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema, Kind, find_default_key

@@ -1,7 +1,5 @@
 """Parse the fields in a document into attribute values and references to other objects."""
 
-from __future__ import annotations
-
 import json
 import re
 import sys

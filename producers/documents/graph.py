@@ -6,8 +6,6 @@ already sees the change: a search for the devices in ams finds sw1, and the site
 Searches use indexes, so they stay fast for documents with many thousands of objects.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

@@ -11,8 +11,6 @@ In both cases, the search is limited to the objects that match the operation's `
 to other objects, the caller must first replace the references with ids.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple

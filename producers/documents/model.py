@@ -1,7 +1,5 @@
 """Define the types that represent a parsed document, and the report that collects its errors and warnings."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field

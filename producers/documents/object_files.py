@@ -7,8 +7,6 @@ the SDK.
 The SDK is slow to import, so it is imported on first use.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterator

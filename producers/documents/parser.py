@@ -3,8 +3,6 @@
 This step does not read any objects from Infrahub. All errors are reported together (G11).
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 from functools import cache

@@ -7,8 +7,6 @@ A ``reconcile`` operation deletes the objects that match its ``scope`` filter bu
 deletes run last, with one exception: an old cable is deleted first if another cable needs its port.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import replace
 from functools import partial

@@ -3,8 +3,6 @@
 Error messages never quote a line of the file, because the line may contain a secret (G12).
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re
@@ -169,7 +167,7 @@ class _YamlReader(_Reader):
         except yaml.MarkedYAMLError as exc:
             advice = 'check the indentation, and quote text that starts with a symbol, such as "@type" and "#id"'
             self.report.add(self._locate(exc.problem_mark), f"Invalid YAML: {exc.problem}", advice)
-        except (yaml.YAMLError, RecursionError, UnicodeError):
+        except yaml.YAMLError, RecursionError, UnicodeError:
             self.report.add(self.location, "The YAML has control characters or is nested too deeply", "correct it")
 
     def _locate(self, mark: Any) -> Location:

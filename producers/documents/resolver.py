@@ -10,8 +10,6 @@ If the site exists, each form resolves to the site's node id. If the document cr
 resolve to a temporary id that the compiler has assigned.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any
 

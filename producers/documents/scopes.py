@@ -9,8 +9,6 @@ and the interfaces its *members*. An interface that belongs to another tenant is
 be deleted. An interface without a tenant counts as part of the device, and is deleted with the device.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from ledger.core.schema import PROFILES_FIELD, Kind, find_default_key

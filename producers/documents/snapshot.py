@@ -13,8 +13,6 @@ human-friendly id. If the site has no human-friendly id, the snapshot includes a
 the ``matchOn`` fields.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 import re

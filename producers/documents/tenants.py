@@ -8,8 +8,6 @@ Only the links that the document declares or affects are reported. Other links b
 Infrahub are ignored.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 
 from ledger.core.errors import ConfigurationError, Finding

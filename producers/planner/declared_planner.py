@@ -16,8 +16,6 @@ A caller takes these steps::
     decided = await decide_declared_plan(run, remaining, first, objects, last, finish)
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 

@@ -3,8 +3,6 @@
 A later sync compares the recent edits in Infrahub with the footprint, to find out whether any edit affects the plan.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -9,18 +9,14 @@ For example, device sw1 has an *error* if its site does not exist. The interface
 cause.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError, Finding
 from ledger.plan.dispositions import Disposition
 from producers.errors import PlanningError
 from producers.planner.extract.records import SourceRecord
-
-_Value = TypeVar("_Value")
 
 
 class RootCause(NamedTuple):
@@ -295,7 +291,7 @@ class Problems:
         return [self._blocked[record]] if record in self._blocked else []
 
 
-def _select(values: Mapping[SourceRecord, _Value], records: Set[SourceRecord]) -> dict[SourceRecord, _Value]:
+def _select[Value](values: Mapping[SourceRecord, Value], records: Set[SourceRecord]) -> dict[SourceRecord, Value]:
     return {record: value for record, value in values.items() if record in records}
 
 

@@ -9,8 +9,6 @@ To add an input of the planner:
 3. In ``tests/incremental/test_planner_inputs.py``, list the input under the check that detects when it changes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence, Set
@@ -18,7 +16,7 @@ from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar, TypeVarTuple
+from typing import Any
 
 from ledger.events.bodies.policy import ApprovalPolicy
 from ledger.events.commit import Delivery
@@ -32,9 +30,6 @@ from ledger.plan.holds import HOLD_CAUSES, HoldCause
 from ledger.plan.manifest import PruneMode, ServerRecord, SourceRevision
 from producers.planner.decisions import Decisions
 
-_Argument = TypeVar("_Argument")
-_Arguments = TypeVarTuple("_Arguments")
-_Result = TypeVar("_Result")
 _STEP = 250
 """Number of objects between two reports."""
 
@@ -273,7 +268,9 @@ class ProgressReporter:
         """Return a progress callback for one phase."""
         return partial(self.report, name)
 
-    async def run_in_thread(self, work: Callable[[*_Arguments], _Result], *arguments: *_Arguments) -> _Result:
+    async def run_in_thread[*Arguments, Result](
+        self, work: Callable[[*Arguments], Result], *arguments: *Arguments
+    ) -> Result:
         """Run blocking work in a thread. On cancellation, stop it at its next report and wait for it."""
         future = self._loop.run_in_executor(None, partial(work, *arguments))
         try:
@@ -286,7 +283,9 @@ class ProgressReporter:
             raise
 
 
-def make_blocking(read: Callable[[_Argument], Coroutine[Any, Any, _Result]]) -> Callable[[_Argument], _Result]:
+def make_blocking[Argument, Result](
+    read: Callable[[Argument], Coroutine[Any, Any, Result]],
+) -> Callable[[Argument], Result]:
     """Return a blocking wrapper for the pipeline's thread, which runs ``read`` in the current event loop."""
     loop = asyncio.get_running_loop()
     return lambda argument: asyncio.run_coroutine_threadsafe(read(argument), loop).result()

@@ -3,8 +3,6 @@
 The plan itself is stored in files in the run directory.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path

@@ -4,8 +4,6 @@ This module is the planner's entry point for syncs. The plan is saved only if bo
 completely. Every row must also be valid, unless ``--continue-on-error`` tells the planner to skip invalid rows.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace

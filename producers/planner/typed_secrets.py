@@ -5,8 +5,6 @@ value. An update cannot, because the writer compares the old value before it wri
 therefore leaves the field as it is, until somebody has removed the password in Infrahub.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator
 from typing import Any

@@ -14,8 +14,6 @@ already correct. A value that differs from the baseline is a manual edit. If the
 the revert restores the earlier baseline too. The restored value is then recognized as a manual edit again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from typing import Any
 

@@ -9,8 +9,6 @@ Another source that supplies a field can also prevent the revert from changing t
 a *claimant*. The module ``model`` defines the terms that describe links.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence, Set
 from dataclasses import dataclass, field
 

@@ -10,8 +10,6 @@ lines:
 If an object cannot be deleted, no further reasons are listed, because the whole object stays unchanged.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

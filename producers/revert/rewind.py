@@ -5,20 +5,15 @@ must then restore the claim, the owner and the baseline of the status from befor
 stay as the run has left them.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Set
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.nodes import PeerPointer
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim
-
-_Value = TypeVar("_Value")
 
 
 @dataclass(slots=True)
@@ -136,7 +131,7 @@ def _add_link(fields: _Fields, end: Link) -> None:
     fields.peers.add((end.field, end.peer.id))
 
 
-def _copy_keys(names: Set[str], origin: Mapping[str, _Value], target: Mapping[str, _Value]) -> dict[str, _Value]:
+def _copy_keys[Value](names: Set[str], origin: Mapping[str, Value], target: Mapping[str, Value]) -> dict[str, Value]:
     """Return ``target``, with some keys as they are in ``origin``. A key that ``origin`` lacks is removed."""
     kept = {name: value for name, value in target.items() if name not in names}
     copied = {name: value for name, value in origin.items() if name in names}

@@ -8,8 +8,6 @@ port. These columns are recognised by their headings. The plan reports a problem
 whose port does not exist.
 """
 
-from __future__ import annotations
-
 from ledger.core.schema import Relationship
 from ledger.core.text import format_count
 from producers.scaffold.catalog import load_vocabulary, stem

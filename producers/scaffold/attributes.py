@@ -10,8 +10,6 @@ are filtered out. Files have an exception: if a column has some values and is no
 unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ A column with the field's own name always wins. A file that is already mapped ga
 new link could change the identity of its objects.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

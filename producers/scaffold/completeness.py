@@ -14,8 +14,6 @@ name. Any other value counts as delivered if a field in the plan has data that w
 Placeholders and defaults do not count as delivered.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ expression then divides by 10 and rounds, and a comment in the generated file ex
 This module does not modify the mapping. The caller adds the returned field.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@ entry must read some source table, so both entries read the table of sites, and 
 of a site's name.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping, Set
 from dataclasses import dataclass
 

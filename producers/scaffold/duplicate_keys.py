@@ -9,8 +9,6 @@ An IP or MAC address cannot be renamed in this way, and rows with the same addre
 for addresses therefore gets ``merge_duplicates`` instead.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

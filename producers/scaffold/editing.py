@@ -14,8 +14,6 @@ the site's field ``name``. A new field of ``LocationSite`` would therefore appea
 comments above the item in that file are copied with it.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import sys

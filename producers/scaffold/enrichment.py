@@ -18,8 +18,6 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2`` in the site ``ams``, a
 ``file_columns`` then decides which of the other columns are mapped.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ Drafting also tests whether a kind suits a table. ``pair_tables`` tries the cand
 first kind for which an entry can be drafted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 

@@ -8,8 +8,6 @@ Suppose that Infrahub has the devices ``sw1`` and ``sw2``, and that a column has
 rows.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

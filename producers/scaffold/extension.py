@@ -17,8 +17,6 @@ Suppose that NetBox has rear ports, and that Infrahub's schema has devices and c
 After the extension is loaded into Infrahub, the schema can hold all of this data, so a second run proposes nothing.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

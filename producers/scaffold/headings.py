@@ -9,8 +9,6 @@ Suppose that ``london_ports.csv`` has the headings ``Switch, Port, Port Descript
 4. Any other heading may start with a synonym for the kind, so ``Port Description`` is the description.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from ledger.core.schema import Kind, Relationship

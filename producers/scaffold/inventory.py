@@ -1,7 +1,5 @@
 """Cache the endpoints and rows of a source, so that ``init`` can inspect them repeatedly but reads them only once."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress

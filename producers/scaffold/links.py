@@ -15,8 +15,6 @@ optional. Where that is not possible, those rows are linked to a placeholder obj
 placeholder is used only if no row has a peer.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

@@ -15,8 +15,6 @@ the configuration has no ``na_values``, a new field gets a transform instead, su
 omit_unknown }}``.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

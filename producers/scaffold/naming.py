@@ -5,8 +5,6 @@ endpoint ``dcim.power-feeds`` becomes the kind ``DcimPowerFeed``, with the label
 becomes the field ``voltage``, or ``netbox_voltage`` if the kind already has a different field named ``voltage``.
 """
 
-from __future__ import annotations
-
 import keyword
 import re
 import unicodedata

@@ -4,8 +4,6 @@ The document provides facts that the rows cannot show: the types of empty column
 are read-only. ``init`` also works without the document, so any part with an unexpected structure is ignored.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

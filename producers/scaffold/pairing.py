@@ -20,8 +20,6 @@ The ranking has three steps:
 3. Nothing confirms "Network Elements" or ``Registry``, so these candidates are marked as doubtful.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

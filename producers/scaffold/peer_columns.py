@@ -13,8 +13,6 @@ a comment would give the reason. A link that is mandatory, or that the user has 
 the report shows its problems.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence, Set
 from contextlib import suppress

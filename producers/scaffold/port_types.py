@@ -12,8 +12,6 @@ A row with a blank type could describe a port of any kind. Every entry therefore
 the entry for LAGs excluded the row instead, clearing a cell would delete the LAG.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -3,8 +3,6 @@
 The numbers come from a trial run of the real planner. The trial saves nothing and does not read the ledger.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager

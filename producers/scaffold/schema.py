@@ -3,8 +3,6 @@
 This module also predicts the schema that Infrahub will have after a generated schema extension is loaded.
 """
 
-from __future__ import annotations
-
 import copy
 import json
 import re

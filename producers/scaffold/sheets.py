@@ -20,8 +20,6 @@ means "unknown", such as ``N/A``, creates no object. If no row has a value for a
 linked to a placeholder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from itertools import zip_longest

@@ -18,8 +18,6 @@ avoid needless groups, the original entry is kept if no site needs a placeholder
 between the two forms, because switching would create or delete groups.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -14,8 +14,6 @@ The following rules are applied in order, until one spelling remains:
 5. Use the first of the remaining spellings.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence, Set
 from dataclasses import dataclass

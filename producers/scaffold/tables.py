@@ -15,8 +15,6 @@ them. Until then, links to those tables are not listed either, because such a li
 text field in Infrahub.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from typing import Any

@@ -28,8 +28,6 @@ For example, earlier releases translated values with an expression, whereas ``in
 The old expression is kept, and the table lists only the values that the expression does not translate.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import re

@@ -17,8 +17,6 @@ conditions:
 key of every VLAN.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from ledger.core.schema import Kind, Relationship

@@ -1,7 +1,5 @@
 """Define the common settings of the built-in sources, and give the sources access to the environment and mapping."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field

@@ -16,8 +16,6 @@ If it is unclear whether the mapping reads a value, the value is kept. Clearing 
 sync write wrong data.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

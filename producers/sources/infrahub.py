@@ -1,14 +1,12 @@
 """Read another Infrahub instance or branch as a source."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import Any, ClassVar, TypeVar
+from typing import Any, ClassVar
 
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.core.schema import DestinationSchema, Kind
@@ -22,7 +20,6 @@ from producers.config.transforms import count_indirect_keys, find_transform_path
 from producers.errors import SourceUnreadableError
 from producers.sources.context import InfrahubSourceSettings, SourceContext, find_entry_paths, resolve_path
 
-_Result = TypeVar("_Result")
 _Paths = frozenset[tuple[str, ...]]
 
 _MAX_ATTEMPTS = 5  # To read one object whose peers keep being deleted.
@@ -144,7 +141,7 @@ class InfrahubSource:
         while (node := self._wait(anext(objects, None))) is not None:
             yield node
 
-    def _wait(self, awaitable: Awaitable[_Result]) -> _Result:
+    def _wait[Result](self, awaitable: Awaitable[Result]) -> Result:
         """Run a step of the reader in the event loop, and attribute its errors to the source."""
         coroutine = asyncio.wait_for(awaitable, timeout=None)  # Only a coroutine can be sent to another thread's loop.
         try:

@@ -18,8 +18,6 @@ Earlier versions include unmapped columns, and values that have since been remov
 versions are never saved or logged.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

@@ -5,8 +5,6 @@ Authlib is moving to another HTTP library, and its client would not use our prox
 import, so it is imported only when a source uses OAuth.
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from collections.abc import Generator, Mapping
@@ -67,7 +65,7 @@ class ClientCredentials(httpx.Auth):
         """Close the connection to the token endpoint."""
         self._http.close()
 
-    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response, None]:
+    def auth_flow(self, request: httpx.Request) -> Generator[httpx.Request, httpx.Response]:
         """Send a request with a valid token, or raise ``TokenRequestError``."""
         if self._token is not None and not self._token.is_expired(leeway=_LEEWAY_SECONDS):
             request.headers["authorization"] = f"Bearer {self._token['access_token']}"
@@ -114,6 +112,6 @@ class ClientCredentials(httpx.Auth):
 def _parse_object(response: httpx.Response) -> Mapping[str, Any]:
     try:
         document = response.json()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return document if isinstance(document, dict) else {}

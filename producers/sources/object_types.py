@@ -5,8 +5,6 @@ objects of several types. The same type can be written as an endpoint (``dcim.si
 (``dcim.site``).
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Mapping

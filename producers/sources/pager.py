@@ -18,8 +18,6 @@ There are three strategies. A source uses the first strategy that its API suppor
    or pages matches the server's count.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress
 from dataclasses import dataclass

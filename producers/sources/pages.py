@@ -7,8 +7,6 @@ The module ``pager`` combines the pages and checks that no rows are missing. Man
 ``tests/sources/test_paging.py`` has examples of them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
@@ -112,7 +110,7 @@ class PagedEndpoint:
         response = self.client.get(request.path or self.path, {**self.params, **request.query})
         try:
             body = response.json()
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             content = "HTML instead of JSON" if response.text.lstrip().startswith("<") else "invalid JSON"
             advice = "check the source's url, and that no login page or proxy responds in its place"
             raise self.client.build_error(self.path, f"the server sent {content}", advice) from None

@@ -8,8 +8,6 @@ If an API uses names that are not recognized, the read cannot be proven complete
 confirmation.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass

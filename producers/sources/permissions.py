@@ -17,8 +17,6 @@ Every type counts as constrained if the list of permissions is unreadable or may
 access to the list has a constraint itself, or if NetBox has more than 1,000 permissions.
 """
 
-from __future__ import annotations
-
 import hashlib
 from dataclasses import dataclass
 from typing import Any
@@ -70,7 +68,7 @@ def fetch_view_permissions(client: RestClient) -> ViewPermissions | None:
     try:
         response = client.without_filters().get("users/permissions/", _QUERY)
         page = _Page.model_validate_json(response.content)
-    except (SourceUnreadableError, ValueError):
+    except SourceUnreadableError, ValueError:
         return None
     if page.count != len(page.results):
         return None

@@ -1,7 +1,5 @@
 """Read rows from the REST APIs of NetBox, Nautobot and Peering Manager, and from generic JSON APIs."""
 
-from __future__ import annotations
-
 import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -160,13 +158,13 @@ class _DjangoSource(RestSource):
         with closing(RestClient(self._client_settings.model_copy(update=patient), self._context.environ)) as client:
             try:
                 return client.without_filters().get(self.DESCRIPTION_PATH, {}).json()
-            except (SourceUnreadableError, ValueError, RecursionError):
+            except SourceUnreadableError, ValueError, RecursionError:
                 return None
 
     def _list_names(self, path: str) -> set[str]:
         try:
             links = self._client.get(path, {}).json()
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             links = None
         if not isinstance(links, dict):
             raise self._client.build_error(path, "the response does not list endpoints", "check the source's url")

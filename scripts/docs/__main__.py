@@ -1,7 +1,5 @@
 """Regenerate the files that are derived from code and tests: ``python -m scripts.docs [--check]``."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections.abc import Callable, Sequence

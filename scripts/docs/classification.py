@@ -1,7 +1,5 @@
 """Generate ``docs/development/generated/classification.md`` from the causes that a response can have."""
 
-from __future__ import annotations
-
 from ledger.infrahub.responses import ResponseCause, suggest_next_action
 from scripts.paths import ROOT
 

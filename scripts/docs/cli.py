@@ -6,8 +6,6 @@ several descriptions, as ``--url`` does, only the most common one is shared, so 
 Hidden commands are left out, because every command on this page is a stable interface.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterator

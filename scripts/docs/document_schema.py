@@ -1,7 +1,5 @@
 """JSON Schema of the document format, for editors."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reference of error codes: the names of the error classes, and the codes that have no class."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 import re

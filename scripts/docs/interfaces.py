@@ -12,8 +12,6 @@ exists, so that no interface disappears by accident. Remove one only if users ga
 upgrade step, and delete its line by hand.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from pkgutil import resolve_name

@@ -1,7 +1,5 @@
 """JSON Schemas of the Kafka messages. Each describes an object with the message's key, headers and body."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from typing import Any

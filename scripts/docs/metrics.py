@@ -1,7 +1,5 @@
 """Reference of the Prometheus metrics, built from their declarations."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from ledger.app.worker.monitoring import METRICS, PREFIX

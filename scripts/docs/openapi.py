@@ -1,7 +1,5 @@
 """OpenAPI document of the HTTP API."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

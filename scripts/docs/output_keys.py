@@ -10,8 +10,6 @@ The keys are read from the code that produces them, so a key that is renamed or 
 A key counts as documented if ``docs/reference/output.md`` names it, or if the OpenAPI document describes its model.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

@@ -3,8 +3,6 @@
 Markers are read from the syntax tree, which is much faster than importing every test module.
 """
 
-from __future__ import annotations
-
 import ast
 import tomllib
 from collections import defaultdict

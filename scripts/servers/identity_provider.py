@@ -1,7 +1,5 @@
 """A small OpenID Connect provider for the demo and the tests. It asks for no password, so it stays on loopback."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import secrets

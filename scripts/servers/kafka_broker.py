@@ -1,7 +1,5 @@
 """Local Apache Kafka brokers in KRaft mode, installed with Maven."""
 
-from __future__ import annotations
-
 import os
 import random
 import signal

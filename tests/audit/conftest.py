@@ -1,7 +1,5 @@
 """Ledgers with the audit scenario, which is recorded once per test run."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 

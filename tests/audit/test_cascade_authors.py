@@ -1,7 +1,5 @@
 """Each object that a delete removes has the author of its own entry in the source's change log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from unittest.mock import patch
 

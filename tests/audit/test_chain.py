@@ -1,7 +1,5 @@
 """The hash of an event, and the ways in which a chain breaks."""
 
-from __future__ import annotations
-
 import uuid
 from datetime import UTC, datetime, timedelta, timezone
 from typing import Any

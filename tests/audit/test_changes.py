@@ -1,7 +1,5 @@
 """The history of a period, its CSV and the audit report."""
 
-from __future__ import annotations
-
 import csv
 import html
 import io

@@ -1,7 +1,5 @@
 """Keys, and the publication of checkpoints by hand and by the worker."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

@@ -1,7 +1,5 @@
 """The audit commands, on a ledger that two syncs have written."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from typing import Any

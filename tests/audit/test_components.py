@@ -1,7 +1,5 @@
 """The history of an object includes its components."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Everything that reads the ledger or a plan knows executed deletes and their cascades."""
 
-from __future__ import annotations
-
 import io
 import json
 import re

@@ -1,7 +1,5 @@
 """The details column of the events table."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the history takes from a plan: old values, names and the authors of edits."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Up to when an export shows what was written."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 
 import pytest

@@ -1,7 +1,5 @@
 """What the report says about merged runs, refused writes and renames, after runs of the real writer."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterator

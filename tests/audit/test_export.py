@@ -1,7 +1,5 @@
 """Exports: their verification, and the programs and queries that the documentation gives auditors."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import re
@@ -173,7 +171,7 @@ def read_code_block(page: str, title: str) -> str:
 def test_documented_query_lists_the_failures(signed: Path) -> None:
     query = read_code_block("how-to/audit.md", "failures-of-a-month")
     query = query.replace("2026-11-01", "2000-01-01").replace("2026-12", "2999-12")
-    # On Python 3.14, DuckDB aborts at the exit of a process that has called gc.freeze(), as this one has.
+    # DuckDB aborts at the exit of a process that has called gc.freeze(), as this one has.
     program = "import duckdb, json, sys; print(json.dumps(duckdb.sql(sys.argv[1]).project('error').fetchall()))"
     output = subprocess.check_output([sys.executable, "-c", program, query], cwd=signed / "export")
     assert json.loads(output) == [["ReadTimeout"], ["PeerNotFoundError"], ["ReadTimeout"]]

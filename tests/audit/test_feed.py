@@ -1,7 +1,5 @@
 """The messages of the change feed, without a broker."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from typing import Any

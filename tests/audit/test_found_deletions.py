@@ -1,7 +1,5 @@
 """An object that a sync finds deleted in Infrahub is shown as deleted, once, and only if it really is."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

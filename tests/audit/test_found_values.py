@@ -1,7 +1,5 @@
 """A value that was changed in both Infrahub and its source is shown as found, without an author."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

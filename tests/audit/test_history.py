@@ -1,7 +1,5 @@
 """Object history and blame."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.audit.history import Blame, History, get_blame, get_history

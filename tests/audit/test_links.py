@@ -1,7 +1,5 @@
 """Links follow nodes in the state, in blame, in the history and in the feed. The planner and the writer are real."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, replace
 from pathlib import Path

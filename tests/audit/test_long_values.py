@@ -1,7 +1,5 @@
 """A history shows where a long value has changed."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.app.tokens import Role

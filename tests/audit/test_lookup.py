@@ -1,7 +1,5 @@
 """Finding objects by name, identity or node id."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import AsyncIterator, Iterator

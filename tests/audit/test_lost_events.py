@@ -1,7 +1,5 @@
 """A log that has lost events stops its writers and signers until a person accepts the loss."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

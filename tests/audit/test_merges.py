@@ -1,7 +1,5 @@
 """Merged work in the history, the verification and the export of the default branch."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Exports that have what a later version may add, and forgeries that only claim such a version."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import shutil

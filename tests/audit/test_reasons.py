@@ -1,7 +1,5 @@
 """Selecting changes by a ticket in a run, an approval or a source's message."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 
 import asyncpg

@@ -1,7 +1,5 @@
 """Whoever resumes a run is credited with the writes that follow."""
 
-from __future__ import annotations
-
 import csv
 
 import pytest

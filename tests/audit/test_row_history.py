@@ -1,7 +1,5 @@
 """Which entries of a source's change log have led to a value, and how they are quoted."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from itertools import pairwise, product
 from operator import itemgetter

@@ -1,7 +1,5 @@
 """Who changed a row in NetBox or Nautobot, and which runs have a changed mapping."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

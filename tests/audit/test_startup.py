@@ -1,7 +1,5 @@
 """The queries that people run most often start quickly."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Object state at a position, and differences between two positions."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from typing import Any
 

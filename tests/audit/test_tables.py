@@ -1,7 +1,5 @@
 """Verification finds every edit of the tables that people read, in the database and in an export."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Finding objects by a present or former value."""
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import AsyncIterator, Iterator
 

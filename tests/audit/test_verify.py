@@ -3,8 +3,6 @@
 Most tests edit the audit scenario in memory. A careful forger recomputes the hashes, which ``rechain`` imitates.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

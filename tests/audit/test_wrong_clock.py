@@ -1,7 +1,5 @@
 """Periods and points in time, after the database's clock has gone backwards."""
 
-from __future__ import annotations
-
 import random
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

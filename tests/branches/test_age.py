@@ -1,7 +1,5 @@
 """Finished runs and ended branches cost everyday queries nothing. ``benchmarks/age.py`` measures whole commands."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path

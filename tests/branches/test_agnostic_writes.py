@@ -1,7 +1,5 @@
 """Reviews and freezes of writes that do not stay on their branch."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The entry of a default branch covers the other branches of its server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Noticing the end of a branch, and starting afresh under its name."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which of two policies is weaker, and what a branch inherits once its entry is gone."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager

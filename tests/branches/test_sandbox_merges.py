@@ -1,7 +1,5 @@
 """The sandbox merges overlapping branches as Infrahub does."""
 
-from __future__ import annotations
-
 import pytest
 
 from scripts.servers.sandbox.graphql.execution import Engine

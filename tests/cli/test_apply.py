@@ -1,7 +1,5 @@
 """Committing, applying, stopping and resuming, with the exit code of each outcome."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

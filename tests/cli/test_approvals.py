@@ -1,7 +1,5 @@
 """Plans that wait for approval, and an approver's commands."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness.cli import (

@@ -1,7 +1,5 @@
 """Shielded work runs to completion when its caller is cancelled (G4)."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The commands that manage the database, and what is printed about it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import tomllib

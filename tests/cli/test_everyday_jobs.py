@@ -1,7 +1,5 @@
 """The page "Everyday jobs", on the schema that ``make sandbox`` serves."""
 
-from __future__ import annotations
-
 import shutil
 
 import pytest

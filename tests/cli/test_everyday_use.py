@@ -1,7 +1,5 @@
 """What the everyday commands print and leave behind without any options."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The tutorial "The first ten minutes", on the schema that ``make sandbox`` serves."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness.tutorials import Reader, list_blocks, start_sandbox

@@ -1,7 +1,5 @@
 """A committed run can be written from any folder."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

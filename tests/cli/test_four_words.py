@@ -1,7 +1,5 @@
 """A change that is not applied is held, rejected, a problem or left alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.plan.dispositions import format_unapplied

@@ -1,7 +1,5 @@
 """Freezes and pauses on the command line, in schedules and in the audit report."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The tutorial "From spreadsheets", on the schema that ``make sandbox`` serves."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

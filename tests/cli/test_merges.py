@@ -1,7 +1,5 @@
 """What the ledger knows follows the data through branches and their merges."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

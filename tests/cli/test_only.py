@@ -1,7 +1,5 @@
 """``sync --only``, and the state of the whole sync, which it must not disturb."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Tables, errors, runs and log entries as a terminal shows them."""
 
-from __future__ import annotations
-
 import io
 import json
 import sys

@@ -1,7 +1,5 @@
 """Conflicts, precedence, drift and the transfer of claims."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The commands that make and show plans, including the spellings of infrahub-sync."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Wherever a name is shown, a proven one can be told from an unverified one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pyarrow.parquet as pq

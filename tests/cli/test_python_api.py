@@ -1,7 +1,5 @@
 """The Python API and its example."""
 
-from __future__ import annotations
-
 import os
 import runpy
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Resolving conflicts on the command line, with a token and in the browser, and the passes that follow."""
 
-from __future__ import annotations
-
 import asyncio
 import csv
 import hashlib

@@ -1,7 +1,5 @@
 """Which run a typed name selects."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The tutorials "Add a second source" and "Follow one device", and what a pass says about rows without an object."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import shutil

@@ -1,7 +1,5 @@
 """No secret is stored or shown (G12): secrets are planted, and everything that remains is searched for them."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from dataclasses import asdict

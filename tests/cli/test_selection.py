@@ -1,7 +1,5 @@
 """Selecting a sync by its name or its file, and the defaults that its ``[[sync]]`` entry gives."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Servers that are too old are refused by name, before any write."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The settings file and its environment variables."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """The ``sync`` and ``init`` commands, and how a sync finds its destination."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

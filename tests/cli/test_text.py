@@ -1,7 +1,5 @@
 """Escaping, truncation, redaction and suggestions in displayed text."""
 
-from __future__ import annotations
-
 import json
 import unicodedata
 

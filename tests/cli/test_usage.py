@@ -1,7 +1,5 @@
 """Help, invalid input and problems of the machine."""
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """Long messages at a terminal with 80 columns."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -1,7 +1,5 @@
 """Commands reach Infrahub and a source through a proxy, with a private authority and a client certificate."""
 
-from __future__ import annotations
-
 import shutil
 import socket
 import subprocess

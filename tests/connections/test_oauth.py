@@ -1,7 +1,5 @@
 """OAuth 2 client credentials for REST sources."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import json

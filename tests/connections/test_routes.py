@@ -1,7 +1,5 @@
 """Which proxy and certificates apply, and what a failure says and proves."""
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Fixtures that run the same tests against the sandbox and a real server."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Deletes that reach beyond the permissions of an account, or beyond its branch."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager

@@ -1,7 +1,5 @@
 """Concurrent creates with the same id on a real server."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any

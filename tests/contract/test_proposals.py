@@ -1,7 +1,5 @@
 """Two sources deliver by Proposed Change, from the command line. The result must equal that of direct syncs."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The reader, on the sandbox and on a real server."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The sandbox and a real server both match the recorded responses."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

@@ -1,7 +1,5 @@
 """The planner's validation and normalization, compared with what a real server stored."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The write surface, on the sandbox and on a real server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A pruning sync counts the adopted objects that it leaves, or asks a person about them under ``prune_adopted``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Retiring and keeping cabled switches, in sheets that ``init`` has mapped. The schema is schema library 2.0."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from pathlib import Path

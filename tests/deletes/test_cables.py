@@ -1,7 +1,5 @@
 """A port does not block the delete of its cable, in documents and in syncs. The schema is schema library 2.0."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

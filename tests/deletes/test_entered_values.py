@@ -1,7 +1,5 @@
 """A delete waits if it would take a value or a link that a person has entered in Infrahub."""
 
-from __future__ import annotations
-
 import html
 import re
 from typing import Any

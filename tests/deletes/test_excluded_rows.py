@@ -1,7 +1,5 @@
 """A row is excluded with its parent, and nothing is deleted for that reason without a person."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A delete does not wait for the values that Infrahub or a source has filled in."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

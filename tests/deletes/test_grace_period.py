@@ -1,7 +1,5 @@
 """``prune_after``: a dropped object is deleted only some time after its release."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import timedelta

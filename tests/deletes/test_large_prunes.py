@@ -1,7 +1,5 @@
 """A prune of at least five objects and over a tenth of a kind is a mass delete."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import Application, PlanOptions

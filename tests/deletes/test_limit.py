@@ -1,7 +1,5 @@
 """More deletes than ``max_deletes`` wait for an approver, whatever ``require_approval`` says."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

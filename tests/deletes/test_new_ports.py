@@ -1,7 +1,5 @@
 """A new port arrives with its switch, even if its cable must wait."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """What ``drift`` and ``status`` say about the links of an object that its source has dropped."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import PlanOptions

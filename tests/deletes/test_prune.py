@@ -1,7 +1,5 @@
 """Pruning with the real planner and writer: what is deleted, in which order, and what blocks it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from random import Random

@@ -1,7 +1,5 @@
 """A switch whose row has left a spreadsheet stays whole while another row may describe it or refers to it."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.app.context import Context

@@ -1,7 +1,5 @@
 """A delete does not store the secrets that people have typed into Infrahub."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What follows from a delete shares its fate: the links to the deleted objects, and the names made of theirs."""
 
-from __future__ import annotations
-
 import pytest
 from pydantic import SecretStr
 

@@ -1,7 +1,5 @@
 """A CSV row with too many or too few cells may be that of any object, so nothing that has left its file is given up."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import PlanOptions

@@ -1,7 +1,5 @@
 """Each object that has left the source has one verdict, and the user learns of it."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from ledger import PlanOptions

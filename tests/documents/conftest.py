@@ -1,7 +1,5 @@
 """Fixtures for documents against a sandbox."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Damaged documents give a plan or a list of errors, never a traceback or a password."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Iterator
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """Destroy and reconcile."""
 
-from __future__ import annotations
-
 import io
 from typing import Any
 

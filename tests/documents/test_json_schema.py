@@ -1,7 +1,5 @@
 """The published JSON Schema agrees with the parser and accepts the examples."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import re

@@ -1,7 +1,5 @@
 """The object files of infrahubctl as upserts."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

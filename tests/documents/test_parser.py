@@ -1,7 +1,5 @@
 """The checks of a document against the schema."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

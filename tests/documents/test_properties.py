@@ -1,7 +1,5 @@
 """Random documents, applied one after the other."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from random import Random
 from typing import Any

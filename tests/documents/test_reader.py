@@ -1,7 +1,5 @@
 """Reading documents from files, folders and stdin, as NDJSON and as YAML."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Snapshots and objects without a key, with the real compiler and writer."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

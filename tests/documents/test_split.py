@@ -1,7 +1,5 @@
 """Any part of a plan can be held: the rest is applied without it, and both together do what the whole would."""
 
-from __future__ import annotations
-
 import os
 from datetime import UTC, datetime
 from random import Random

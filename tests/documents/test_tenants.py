@@ -1,7 +1,5 @@
 """Tenant isolation."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.core.errors import ConfigurationError

@@ -1,7 +1,5 @@
 """Matching, references and ownership of the entries of a document."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """Every kind of event and every state of a run is defined and handled. A failure says what is left to do."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import get_args
 

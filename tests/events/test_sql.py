@@ -1,7 +1,5 @@
 """The SQL names the same kinds of events and states of runs as the tables in ``ledger.events``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Set as AbstractSet
 

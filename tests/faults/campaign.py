@@ -5,8 +5,6 @@ their connections, spoils the destination's responses and submits commands. Then
 to its end, and the checker looks for violations. The seed fixes the script, but not the timing.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

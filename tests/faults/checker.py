@@ -5,8 +5,6 @@ product. The limits in ``docs/reference/guarantees.md`` apply: a request that pa
 arrive late.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Iterator, Sequence

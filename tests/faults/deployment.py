@@ -1,7 +1,5 @@
 """A whole deployment on this machine, for the drill. Every process has a folder of its own."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

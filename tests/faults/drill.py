@@ -4,8 +4,6 @@ In each round, five producers commit a plan, and something is killed while a wri
 standby, nothing may be lost. With one that lags, writing must stop until the loss is accepted.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import multiprocessing

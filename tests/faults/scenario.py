@@ -1,7 +1,5 @@
 """Plans with every sort of operation, on a branch that a test or an episode has to itself."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from typing import Any
 

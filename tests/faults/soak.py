@@ -5,8 +5,6 @@ workers are killed at random. The destination must then equal the sources. For t
 log, the run directories and the workers' memory must not grow. The seed fixes the edits, but not the timing.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Real writer processes that are killed or frozen at each failpoint. The checker judges what they leave behind."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Real writer processes that are killed at each step of a delivery."""
 
-from __future__ import annotations
-
 import signal
 from itertools import count
 from pathlib import Path

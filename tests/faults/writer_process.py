@@ -4,8 +4,6 @@ It labels each request with the epoch and the attempt that it belongs to, so tha
 journal with the log.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os
@@ -97,7 +95,7 @@ async def _work(task: Task, parent: Connection) -> str:
         return "stopped"
     try:
         return (await writer.drain(task.run_id, actor="ada", shutdown=stop)).ending
-    except (FencedError, LeaseLostError):
+    except FencedError, LeaseLostError:
         return "lost"
 
 

@@ -8,8 +8,6 @@ An archive is reproducible: it depends only on the names and the bytes of its fi
 folder, their times, their owners or their modes.
 """
 
-from __future__ import annotations
-
 import io
 import tarfile
 from pathlib import Path
@@ -46,11 +44,5 @@ def pack(folder: Path, archive: Path) -> None:
 
 def unpack(archive: Path, folder: Path) -> None:
     """Write the files of an archive below a folder."""
-    # ``extractall`` needs a filter on later Pythons, and accepts none before 3.11.4.
     with tarfile.open(archive) as tar:
-        for member in tar:
-            content = tar.extractfile(member)
-            assert content is not None, f"{member.name} is not a file."
-            path = folder / member.name
-            path.parent.mkdir(parents=True, exist_ok=True)
-            path.write_bytes(content.read())
+        tar.extractall(folder, filter="data")

@@ -11,8 +11,6 @@ The command line works through :mod:`tests.formats.scenario`, against a sandbox.
     runs/RUN/          a saved plan in format 100
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

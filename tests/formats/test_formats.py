@@ -1,7 +1,5 @@
 """What each release has recorded can still be read, migrated and verified."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -6,8 +6,6 @@
 The first runs 1,000 histories, 15 for each seed from 200 on. The second repeats one, and shows what each step does.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

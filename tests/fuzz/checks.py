@@ -19,8 +19,6 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 ``tests.support.kept_objects`` and ``tests.support.entered_values`` keep the records by which these checks judge.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import replace

@@ -4,8 +4,6 @@ Loading the first rows costs more than a history. So they are loaded once, and e
 database, sandbox and folder.
 """
 
-from __future__ import annotations
-
 import json
 import lzma
 import os

@@ -7,8 +7,6 @@ Each row writes its id into a *marker* field, so that a node in Infrahub tells w
 thousand ids. The first hundred are for the rows that it starts with.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

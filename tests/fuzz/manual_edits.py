@@ -1,7 +1,5 @@
 """The edits that people make in Infrahub, behind the back of the sources."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from scripts.servers.sandbox.model.errors import ResolverError

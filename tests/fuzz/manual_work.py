@@ -7,8 +7,6 @@ A sync that is ``in_sync`` may differ from a row in two ways:
 * A *kept edit* is any other edit whose overwriting she has rejected. It lasts until either side changes again.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Set
 from typing import Any, NamedTuple

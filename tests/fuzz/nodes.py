@@ -1,7 +1,5 @@
 """What Infrahub has, in forms that can be compared with the rows and with what people have entered."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Set
 from dataclasses import dataclass, field

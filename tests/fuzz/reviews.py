@@ -1,7 +1,5 @@
 """What the review of a request shows to the person who decides it, read from the output of ``show --output json``."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -32,8 +32,6 @@ A step is a word and its arguments. Semicolons separate the steps::
 A step with row ids belongs to one site. All sites share the others.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import product

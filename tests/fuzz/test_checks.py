@@ -1,7 +1,5 @@
 """The checks of the random histories notice the faults that they are for."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from dataclasses import replace
 

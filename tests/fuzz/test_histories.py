@@ -1,7 +1,5 @@
 """Some random histories, and those that once showed a fault. ``tests.fuzz`` describes them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """The simulations' record of kept objects follows the documented rules."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import pytest

@@ -1,7 +1,5 @@
 """Every short history of three switches. ``tests.fuzz.small_world`` describes them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """The invariant by which all random histories check the reasons for removals."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

@@ -1,7 +1,5 @@
 """One run of some steps through the real scheduler, planner and writer, with the checks after each."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Sequence

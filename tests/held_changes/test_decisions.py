@@ -1,7 +1,5 @@
 """Decisions on the held changes of a scheduled sync: in Python, over HTTP and in a browser."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.async_api import expect
 from pydantic import SecretStr

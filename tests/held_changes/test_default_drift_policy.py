@@ -1,7 +1,5 @@
 """With default settings, a sync destroys nothing that a person has entered, and asks only if it wants to."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

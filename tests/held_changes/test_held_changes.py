@@ -1,7 +1,5 @@
 """Guards and earlier decisions over several passes, with a real ledger and the sandbox."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from unittest.mock import AsyncMock

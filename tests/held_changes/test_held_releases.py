@@ -1,7 +1,5 @@
 """The life of a request that only releases objects, which another source with outdated values is ready to take."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

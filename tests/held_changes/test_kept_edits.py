@@ -1,7 +1,5 @@
 """A manual edit that a person has chosen to keep is left alone, until somebody changes that value again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

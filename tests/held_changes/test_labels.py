@@ -1,7 +1,5 @@
 """The title of a request and its buttons say what a decision would do."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.core.exit_codes import ExitCode

@@ -1,7 +1,5 @@
 """Which losses the guard against mass loss holds."""
 
-from __future__ import annotations
-
 import io
 from collections.abc import Iterable
 from typing import Any

@@ -1,7 +1,5 @@
 """Whoever may lift a rejection may override its keep. No approval rule applies, unless a test says so."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Rejections, requests, missed rows and pauses outlive a renamed sync and a revert."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Changes that happen at the destination while the planner reads it."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """After an edit, only the sources that it concerns plan. Each shortcut here is compared with a full plan."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

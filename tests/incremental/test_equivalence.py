@@ -1,7 +1,5 @@
 """An incremental plan equals a full one, whatever was edited in between."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Patching the listing of a kind from its newest objects."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime, timedelta
 

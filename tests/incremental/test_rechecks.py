@@ -1,7 +1,5 @@
 """An edit that the source did not log arrives with a recheck: a full read while the change log is quiet."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Deletes that wait for a person are planned from the caches, unless their surroundings have changed unnoticed."""
 
-from __future__ import annotations
-
 import copy
 import os
 from collections import Counter

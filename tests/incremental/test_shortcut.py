@@ -1,7 +1,5 @@
 """A pass repeats the last report only while nothing that the plan depended on has changed."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """The client, connected to a sandbox in the same way as by the writer and the planner."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """What a response proves about a write. This is the one place that lists bad responses."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

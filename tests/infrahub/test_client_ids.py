@@ -1,7 +1,5 @@
 """Creates with a client id, for kinds that an upsert cannot match."""
 
-from __future__ import annotations
-
 import uuid
 from typing import Any
 

@@ -1,7 +1,5 @@
 """An error's code identifies it in events and in the HTTP API."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 

@@ -1,7 +1,5 @@
 """The requests that the write surface sends for an operation, and the operations that it refuses."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Paging through a kind whose objects come and go, or whose server cannot be trusted."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Callable

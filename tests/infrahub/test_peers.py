@@ -1,7 +1,5 @@
 """Peer lookup, verification and caching."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Which writes detach a number from its pool, on the sandbox."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

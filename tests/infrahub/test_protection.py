@@ -1,7 +1,5 @@
 """Reading the protection of values with as little metadata as possible."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import httpx

@@ -1,7 +1,5 @@
 """Pagination, and the detection of incomplete reads."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import httpx

@@ -1,7 +1,5 @@
 """The wait that a ``Retry-After`` header advises."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime
 from types import SimpleNamespace
 

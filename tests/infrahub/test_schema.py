@@ -1,7 +1,5 @@
 """Fetching, parsing and caching of the schema."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

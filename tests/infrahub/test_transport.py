@@ -1,7 +1,5 @@
 """Requests: what counts as sent, retries, connections, the environment and redaction."""
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import ssl

@@ -1,7 +1,5 @@
 """Creates, updates and injected faults, on the sandbox."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A real broker, and a new topic for each test."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import AsyncIterator, Iterator
 

@@ -1,7 +1,5 @@
 """No batch keeps a consumer from the next one. A broker would not accept most of these, but its disk can have them."""
 
-from __future__ import annotations
-
 import struct
 
 import pytest

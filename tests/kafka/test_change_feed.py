@@ -1,7 +1,5 @@
 """The change feed on a real broker, from the settings to the example consumer."""
 
-from __future__ import annotations
-
 import copy
 import hashlib
 import json

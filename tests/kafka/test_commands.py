@@ -1,7 +1,5 @@
 """The main job through Kafka, with the commands that users type."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The consumer group belongs to one ledger, so that a second installation cannot take its commits."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 import pytest

@@ -1,7 +1,5 @@
 """The intake skips no commit, whatever happens to the broker, the topic or the ledger."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """What the intake accepts as a commit, and what it records about everything else. No broker is needed."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from typing import Any

@@ -1,7 +1,5 @@
 """The relay publishes every event, in order, with what a reader needs to verify the chain."""
 
-from __future__ import annotations
-
 import asyncio
 from contextlib import nullcontext
 from unittest.mock import AsyncMock

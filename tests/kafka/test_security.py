@@ -1,7 +1,5 @@
 """SASL and TLS connections, the documented permissions, and the settings for them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import subprocess

@@ -1,7 +1,5 @@
 """Only ``kafka init`` creates topics, although the broker would create any topic that a client asks for."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 

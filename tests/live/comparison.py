@@ -1,7 +1,5 @@
 """Applying plans with the CLI, and comparing the branch with them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any

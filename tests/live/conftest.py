@@ -1,7 +1,5 @@
 """Fixtures that connect a test ledger to a real Infrahub server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import shutil

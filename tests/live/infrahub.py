@@ -1,7 +1,5 @@
 """Access to the Infrahub server and branches that live tests use."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import time

@@ -5,8 +5,6 @@ the library to a sample of device types. ``APPLY_LEDGER_TEST_LIVE_ROWS`` sets th
 both inventories in full.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -5,8 +5,6 @@ request has timed out. A worker that skips the settle period therefore duplicate
 overlaps its first attempt.
 """
 
-from __future__ import annotations
-
 import asyncio
 import signal
 from collections.abc import AsyncIterator

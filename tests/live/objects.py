@@ -1,7 +1,5 @@
 """Builders for planned operations, and helpers that change a branch directly."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.plan.model import PlannedOperation, RelationshipReference

@@ -1,7 +1,5 @@
 """Run the CLI in subprocesses against a real Infrahub server and an embedded database."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Read a branch with infrahub-sdk, independently of the reader under test."""
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network

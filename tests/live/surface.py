@@ -1,7 +1,5 @@
 """The write surface on a real branch, without a ledger or admission checks."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,7 +1,5 @@
 """The example adapters, run by the real infrahub-sync and applied to a real Infrahub."""
 
-from __future__ import annotations
-
 import os
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """The comparison with infrahub-sync, at a size that only shows that it works."""
 
-from __future__ import annotations
-
 import tempfile
 from pathlib import Path
 

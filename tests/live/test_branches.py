@@ -1,7 +1,5 @@
 """Branches that a person creates, merges, rebases and deletes on a real Infrahub."""
 
-from __future__ import annotations
-
 import uuid
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What the writer finds out about a lost response and a denied write on a real Infrahub."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Uncoordinated writers corrupt Infrahub objects; workers that share a lease do not."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Runs resume correctly after Infrahub's API or database is killed during an apply."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """The example documents and their revert on a real server."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

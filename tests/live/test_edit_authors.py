@@ -1,7 +1,5 @@
 """Who made a manual edit, on a real Infrahub with several accounts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """One edit costs one pass, with the update times and the values that a real server returns."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

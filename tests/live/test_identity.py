@@ -1,7 +1,5 @@
 """Keys and peers that pass from one object to another, against a real server."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

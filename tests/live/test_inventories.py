@@ -1,7 +1,5 @@
 """Two days of the NetBox demo, applied with the CLI and read back."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The orders and counts on which paging and patched listings rely."""
 
-from __future__ import annotations
-
 import uuid
 
 import pytest

@@ -1,7 +1,5 @@
 """Recorded outcomes stay accurate when requests or responses are lost, truncated or delayed."""
 
-from __future__ import annotations
-
 from collections import deque
 
 import pytest

@@ -1,7 +1,5 @@
 """Creates and updates against a real server."""
 
-from __future__ import annotations
-
 import pytest
 from structlog.testing import capture_logs
 

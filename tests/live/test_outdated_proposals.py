@@ -1,7 +1,5 @@
 """A proposal whose delete becomes blocked on a real Infrahub."""
 
-from __future__ import annotations
-
 import uuid
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Planning against a real server: key checks, incremental reads, freshness and lineage."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

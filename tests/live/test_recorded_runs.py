@@ -1,7 +1,5 @@
 """Events recorded for runs that fail against a real server."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.live.objects import delete_node, site, site_update

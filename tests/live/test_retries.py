@@ -1,7 +1,5 @@
 """A pass that gets past a write which a real Infrahub refuses."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

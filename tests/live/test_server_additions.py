@@ -1,7 +1,5 @@
 """What a real server adds to our writes, and changes of its schema. One branch with a small schema serves all tests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """A real Infrahub is recognised at another address."""
 
-from __future__ import annotations
-
 import json
 import os
 from dataclasses import replace

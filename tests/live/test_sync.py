@@ -1,7 +1,5 @@
 """A sync of real example data to a real Infrahub, from the command line to the stored objects."""
 
-from __future__ import annotations
-
 import tomllib
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A writer subprocess that serves one branch until it receives SIGTERM."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import sys

@@ -1,7 +1,5 @@
 """An in-process writer for a real server, with direct reads to check its results."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Resolving the destination binding of a configuration."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Loading and validating sync configuration files."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

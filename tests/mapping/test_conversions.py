@@ -1,7 +1,5 @@
 """Values and references that are accepted in another shape than their field has."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

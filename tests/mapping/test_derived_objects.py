@@ -1,7 +1,5 @@
 """Rows that give identical objects are merged, so that a mapping can derive a parent from a column."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Which rows are excluded with their parents, however they refer to them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

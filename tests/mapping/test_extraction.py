@@ -1,7 +1,5 @@
 """Planning fails unless both sides are read completely."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 

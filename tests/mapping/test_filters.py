@@ -1,7 +1,5 @@
 """Filters select the same rows as in infrahub-sync, look into lists, and never decide without seeing a value."""
 
-from __future__ import annotations
-
 import csv
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A value that seems to hold a password is left out, and the rest of its row syncs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Mapping of rows as NetBox and Nautobot return them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

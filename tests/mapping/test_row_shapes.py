@@ -1,7 +1,5 @@
 """Row ids, nested rows, column names and plain references, in the shapes that ordinary APIs and files have."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Converting source rows to records: missing values, normalisation and row errors."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

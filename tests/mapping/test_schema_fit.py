@@ -1,7 +1,5 @@
 """Validating a mapping against the destination schema."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Secrets that only their neighbours give away, and the warning about a secret that is mapped by hand."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The keys that replace expressions: ``na_values``, ``values``, and a reference with several columns."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The rules by which ``match`` compares two spellings."""
 
-from __future__ import annotations
-
 import pytest
 
 from producers.config.spellings import MatchRule, SpellingIndex

@@ -1,7 +1,5 @@
 """Sandboxed Jinja2 transforms of source rows."""
 
-from __future__ import annotations
-
 from importlib.metadata import EntryPoint
 from typing import Any
 

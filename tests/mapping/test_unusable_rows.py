@@ -1,7 +1,5 @@
 """Rows to which an entry's transforms cannot be applied."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

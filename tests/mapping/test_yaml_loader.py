@@ -1,7 +1,5 @@
 """Parsing the YAML of configurations, locks and extensions."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Delivery to receivers that refuse an address or a message, or that are down."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Iterator

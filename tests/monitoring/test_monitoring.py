@@ -1,7 +1,5 @@
 """What SQL, runs, metrics, notifications and the command line say about the same passes."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 from typing import Any

@@ -11,8 +11,6 @@ source is named after its part in the scenario:
    and ``replaced``, ``denied`` and ``mended`` made new requests.
 """
 
-from __future__ import annotations
-
 import asyncio
 import lzma
 from collections.abc import AsyncIterator

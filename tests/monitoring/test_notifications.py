@@ -1,7 +1,5 @@
 """Notifications from a real ledger, through Apprise, to a local webhook."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

@@ -1,7 +1,5 @@
 """What a worker's log says about a run that has ended."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """People can see the values that no source states any more."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """What can happen on a day. An action returns what it has done, or None if it is not possible now."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 People edit the sandbox's store directly, so every mutation is the product's. Those on a branch count once it is merged.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from pathlib import Path

@@ -6,8 +6,6 @@ such a field when it writes the other end of its link, or deletes a peer. The re
 The ledger need not know a name that somebody gave by hand. It may still have the last one that the product sent.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, NamedTuple

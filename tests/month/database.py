@@ -1,7 +1,5 @@
 """The outages of PostgreSQL. Every statement of the product passes through ``retry_transient``, where they occur."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

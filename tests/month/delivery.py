@@ -1,7 +1,5 @@
 """How a source's rows reach Infrahub. This is the only module that knows about schedules."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ A release cannot be seen from outside, and may wait for a decision or a merge. I
 it is not before the pass that first misses the row, nor after the first complete pass that lists the node as postponed.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Set
 

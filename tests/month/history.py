@@ -3,8 +3,6 @@
 All of it is observed from outside. This imports nothing from the product.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, replace

@@ -7,18 +7,15 @@ both. The product is asked only what it tells an operator.
 
 # ruff: noqa: D401 - These docstrings are statements.
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import combinations
-from typing import Any, TypeVar
+from typing import Any
 
 from tests.month.history import MIN_MASS_LOSS, Difference, Handover, History, Outcome, Reversal, Writes
 from tests.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, SHEET_FIELDS, SOURCES, TAGS
 from tests.month.nodes import Node, Nodes, find_pinned, list_entries
 
-_Subject = TypeVar("_Subject")
 Violations = Iterator[str]
 
 
@@ -516,8 +513,8 @@ def every_cable_has_its_ends(history: History, nodes: Nodes) -> Violations:
 AT_THE_END = (infrahub_equals_the_network, every_cable_has_its_ends, every_matched_row_has_arrived)
 
 
-def require(
-    invariants: Iterable[Callable[[History, _Subject], Violations]], history: History, subject: _Subject
+def require[Subject](
+    invariants: Iterable[Callable[[History, Subject], Violations]], history: History, subject: Subject
 ) -> None:
     """Raise ``AssertionError`` with all violations of some invariants."""
     violations = [f"{rule.__name__}: {text}" for rule in invariants for text in rule(history, subject)]

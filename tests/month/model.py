@@ -1,7 +1,5 @@
 """The network as it really is, and what each source says about it. This imports nothing from the product."""
 
-from __future__ import annotations
-
 import itertools
 import random
 from collections.abc import Callable, Mapping

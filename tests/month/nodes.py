@@ -1,7 +1,5 @@
 """What Infrahub has, in the terms of the model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any

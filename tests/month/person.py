@@ -1,7 +1,5 @@
 """The operator. She knows the real network, and uses only the product's commands."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 

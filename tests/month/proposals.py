@@ -1,7 +1,5 @@
 """The month with delivery by Proposed Change. A merge must satisfy all the invariants of a direct write."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property

@@ -1,7 +1,5 @@
 """What the product shows an operator, translated into the terms of the invariants."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """The reviewer. He merges and closes Proposed Changes in Infrahub, and knows nothing of the ledger."""
 
-from __future__ import annotations
-
 import random
 
 from scripts.servers.sandbox.model.errors import ResolverError

@@ -1,7 +1,5 @@
 """The servers around the product: an API or files for each source, and a sandbox Infrahub with a small schema."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager

@@ -13,8 +13,6 @@ Whichever node a row describes, a value is a *copy* if the row has written it to
 since. A blank or a gap in between changes nothing.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import Any

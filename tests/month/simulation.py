@@ -1,7 +1,5 @@
 """The month: each day, something happens to one source, its pass runs, and the person may look at the result."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence

@@ -5,8 +5,6 @@ A story only makes things happen, amid whatever else is going on. The invariants
 
 # ruff: noqa: D401 - These docstrings are statements.
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from tests.month.actions import (

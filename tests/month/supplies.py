@@ -11,8 +11,6 @@ Suppose that the sheet gives sw1 a description, and that its next export lacks t
 Where it is in doubt which node a row describes, the row supplies and states nothing, and may deny anything.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

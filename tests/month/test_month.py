@@ -12,8 +12,6 @@ A month has about 50 nodes, and runs one pass at a time. It does not cover docum
 ``ownership release``, ``--only``, precedence, scopes or other hosts.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections.abc import Callable

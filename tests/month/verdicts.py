@@ -1,7 +1,5 @@
 """What the month knows about the objects that have left a source, in the terms of ``tests.support.removal_reasons``."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Sequence, Set
 

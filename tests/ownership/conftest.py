@@ -1,7 +1,5 @@
 """Fixtures for the example inventories, which share one branch of a sandbox."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from unittest.mock import AsyncMock

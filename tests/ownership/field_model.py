@@ -11,8 +11,6 @@ Between passes, a person can choose the value of a source in a conflict.
 A member of a list is a field with only one possible value, whose owner does not matter.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 
 BLANK, SILENT, DROPPED = "", "silent", "dropped"

@@ -1,7 +1,5 @@
 """The rules of docs/concepts/several-sources.md for a few hosts. It shares no code with the product."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import Any

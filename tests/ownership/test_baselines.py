@@ -1,7 +1,5 @@
 """The planner and ``drift`` agree on what a manual edit is, whatever the ledger itself has done before."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Blank text is no value: it owns nothing, differs from no null, and erases nothing that a person has entered."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What the planner, the writer and the fold make of a person's choice. ``test_short_histories`` tries the rule."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 from typing import Any

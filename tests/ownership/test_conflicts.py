@@ -1,7 +1,5 @@
 """Several sources on one destination, with the real planner, writer and projection against a sandbox."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any

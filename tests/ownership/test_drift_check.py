@@ -1,7 +1,5 @@
 """The comparison of the ledger's baselines with the destination."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pytest

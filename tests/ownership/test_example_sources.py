@@ -1,7 +1,5 @@
 """The two example inventories, which disagree about device types, take turns on one destination."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """What ``on_drift`` and ``create_only`` do about the values that people have set in Infrahub."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

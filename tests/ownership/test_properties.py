@@ -4,8 +4,6 @@ Source ``a`` maps links on the hosts, ``b`` on their other end, and ``c`` switch
 follow renames by. Set ``OWNERSHIP_SEEDS`` to run more histories. A failure shows its steps in the captured log.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Ownership of a field that is renamed in the schema."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

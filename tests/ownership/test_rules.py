@@ -1,7 +1,5 @@
 """The rules that decide who owns a field."""
 
-from __future__ import annotations
-
 import doctest
 
 import pytest

@@ -1,7 +1,5 @@
 """What a source is told about the objects of another: those that it may duplicate, and those that outlive its rows."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.plan import read_saved_plan

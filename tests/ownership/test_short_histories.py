@@ -1,7 +1,5 @@
 """Every short history of one field, compared with ``field_model`` after each pass."""
 
-from __future__ import annotations
-
 from copy import copy
 from dataclasses import replace
 from itertools import product

@@ -1,7 +1,5 @@
 """No plan stores a labelled password that somebody has typed, and leaving it out asks nobody."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What a source has supplied and no longer mentions stays, until a new value or a supplier's blank ends it."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Entries with ``update_only``, which enrich the objects of other sources."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

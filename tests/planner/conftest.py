@@ -1,7 +1,5 @@
 """A sandbox with kinds for the edge cases of keys, cycles and values."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A sync to a branch searches the default branch for the keys of its new rows."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock
 
 import pytest

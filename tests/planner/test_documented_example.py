@@ -1,7 +1,5 @@
 """The example in the mapping guide produces the documented plan, and the mapping reference is complete."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 from typing import Any, get_args

@@ -1,7 +1,5 @@
 """Planning the example inventories against an in-memory destination."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The fingerprints that make a prune wait for confirmation cover exactly what selects a source's rows."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A create needs a complete key that no other object has. Otherwise Infrahub would duplicate or overwrite objects."""
 
-from __future__ import annotations
-
 from datetime import UTC, date, datetime
 from decimal import Decimal
 from typing import Any

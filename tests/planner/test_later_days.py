@@ -1,7 +1,5 @@
 """Syncs after the first load, with the real planner and writer against a sandbox."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from random import Random

@@ -1,7 +1,5 @@
 """The lineage that a plan records, and the protected values that its review marks."""
 
-from __future__ import annotations
-
 from io import StringIO
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The IP namespace is part of the identity of every address and prefix."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

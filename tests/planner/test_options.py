@@ -1,7 +1,5 @@
 """The options of a plan."""
 
-from __future__ import annotations
-
 from producers.planner.request import PlanOptions
 
 

@@ -1,7 +1,5 @@
 """Peers are written before the objects that refer to them, and cycles are closed by a step or reported."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

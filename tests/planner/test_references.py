@@ -1,7 +1,5 @@
 """Resolving references by source key or unique id across candidate kinds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

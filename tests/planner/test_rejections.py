@@ -1,7 +1,5 @@
 """Plans skip rejected changes and what depends on them, with the real planner and writer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The files of a run directory: plan, coverage, snapshots and sidecars."""
 
-from __future__ import annotations
-
 import gc
 import json
 from contextlib import ExitStack

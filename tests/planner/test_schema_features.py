@@ -1,7 +1,5 @@
 """Profiles, templates, groups and keys that the server completes, from source rows to a sandbox."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

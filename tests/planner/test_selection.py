@@ -1,7 +1,5 @@
 """``--only``: what a narrowed plan contains, and how it explains the named objects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

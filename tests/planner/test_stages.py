@@ -1,7 +1,5 @@
 """Matching and ordering, called directly on objects in memory."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A swap that no order of writes can make is blamed on row ids only if a doubted rename can have caused it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

@@ -1,7 +1,5 @@
 """Plans that create objects from templates. The sandbox copies no components, so ``tests/live`` checks those."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Assigning dependency tiers and breaking cycles."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 

@@ -1,7 +1,5 @@
 """Triage, called directly on objects in memory."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A sync warns about a probable typo in the name of an object that its rows only mention."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.app.context import Context

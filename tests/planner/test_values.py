@@ -1,7 +1,5 @@
 """Only real differences become writes, a second plan is empty, and a value that cannot be stored is an error."""
 
-from __future__ import annotations
-
 import json
 import math
 from decimal import Decimal

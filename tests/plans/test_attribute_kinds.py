@@ -1,7 +1,5 @@
 """The table of attribute kinds."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Canonical JSON, and the ids and digests that are derived from it."""
 
-from __future__ import annotations
-
 import hashlib
 from datetime import date, datetime, timedelta, timezone
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """A plan's records are joined into changes, which can be divided and written again without loss."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from ledger.events.bodies.policy import ApprovalRules

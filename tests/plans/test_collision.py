@@ -1,7 +1,5 @@
 """Detection of objects with the same key at the destination."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

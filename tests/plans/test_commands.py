@@ -1,7 +1,5 @@
 """A run directory from end to end: what ``plan`` writes, and how ``show`` and ``apply`` treat a damaged one."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

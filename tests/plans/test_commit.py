@@ -1,7 +1,5 @@
 """Building a commit from a run directory."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

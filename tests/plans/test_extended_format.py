@@ -1,7 +1,5 @@
 """Writing, reading, checking and reviewing plans with clears, steps and peers of different kinds."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

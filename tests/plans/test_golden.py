@@ -1,7 +1,5 @@
 """Byte-level compatibility with plans written by infrahub-sync."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Key coverage and key values of creates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

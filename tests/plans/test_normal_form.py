@@ -1,7 +1,5 @@
 """Normalisation of values to the form that Infrahub stores."""
 
-from __future__ import annotations
-
 import ipaddress
 import unicodedata
 from datetime import UTC, datetime
@@ -97,7 +95,7 @@ def test_ipv6_has_one_normal_form(value: Any) -> None:
 
 @pytest.mark.rules("H32")
 def test_ipv4_mapped_form_ignores_python_version(monkeypatch: pytest.MonkeyPatch) -> None:
-    # Python 3.13 prints ::ffff:10.0.0.1 where 3.11 prints ::ffff:a00:1. A plan must not depend on that.
+    # Python prints ::ffff:10.0.0.1, but Infrahub and recorded plans have ::ffff:a00:1.
     monkeypatch.setattr(ipaddress.IPv6Address, "__str__", lambda _: "the interpreter's")
     assert normalise("IPHost", "::ffff:10.0.0.1") == "::ffff:a00:1/128"
     assert normalise("IPHost", "2001:db8::1") == "the interpreter's/128"

@@ -1,7 +1,5 @@
 """Reading a plan: which files and lines are accepted, and how each kind of damage is reported."""
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Names that Infrahub accepts in a schema but that make writes fail."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

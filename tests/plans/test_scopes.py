@@ -1,7 +1,5 @@
 """Which kinds a plan needs, on the schema of a real Infrahub."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

@@ -1,7 +1,5 @@
 """The forms in which ``--only`` and ``resolve`` take an object. ``tests/audit`` has the same for the ledger."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Snapshots keep every column and value, and their digest depends only on the logical rows."""
 
-from __future__ import annotations
-
 import hashlib
 import io
 import threading

@@ -1,7 +1,5 @@
 """Storage of plans, manifests and event details in the ledger (G1, G7, G8)."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Validation of all operations of a plan."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Validation of fields and values against the schema."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Verification of a plan against its manifest, its snapshots and its coverage report (G1, G11)."""
 
-from __future__ import annotations
-
 import io
 import json
 import os

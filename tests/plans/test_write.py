@@ -1,7 +1,5 @@
 """Writing a plan: its bytes are deterministic, and it appears completely or not at all."""
 
-from __future__ import annotations
-
 import json
 import os
 from datetime import timedelta

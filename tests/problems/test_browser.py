@@ -1,7 +1,5 @@
 """The problems of a sync on the home page and on its own, in Chromium."""
 
-from __future__ import annotations
-
 import pytest
 from playwright.async_api import expect
 

@@ -1,7 +1,5 @@
 """A choice that a dropdown lacks is a problem of that field, and the rest of its row syncs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

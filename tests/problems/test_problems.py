@@ -1,7 +1,5 @@
 """A bad optional link costs the link, and each root cause is reported once."""
 
-from __future__ import annotations
-
 from io import StringIO
 from pathlib import Path
 from typing import Any

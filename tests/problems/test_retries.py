@@ -1,7 +1,5 @@
 """How passes get past writes that fail or do not stay, and the problems that they report."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any

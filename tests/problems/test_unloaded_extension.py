@@ -1,7 +1,5 @@
 """What needs a schema extension waits until that is loaded. The rest syncs, and nothing is lost meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path

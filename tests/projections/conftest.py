@@ -1,7 +1,5 @@
 """A binding to record runs on."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 
 import pytest

@@ -1,7 +1,5 @@
 """A small ledger whose runs have ended in different ways."""
 
-from __future__ import annotations
-
 from tests.support.ledgers.recorded_runs import Recorder, make_plan
 
 APPLIED = make_plan("run-applied", creates=3, deletes=2)

@@ -1,7 +1,5 @@
 """Runs on tags, recorded without a planner or a writer. The node id of the tag ``red`` is ``node-red``."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

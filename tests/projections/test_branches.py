@@ -1,7 +1,5 @@
 """What a branch inherits from the default branch, and what its merge brings there."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """The column ``cause`` of ``ledger.operation``, as the fold computes it and as an upgrade fills it in."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

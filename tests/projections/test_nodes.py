@@ -1,7 +1,5 @@
 """The tables of nodes, their names and the writes to their fields."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

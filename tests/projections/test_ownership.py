@@ -1,7 +1,5 @@
 """The ownership table: when claims take effect, how they pass between sources, and their earlier versions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

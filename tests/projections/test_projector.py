@@ -1,7 +1,5 @@
 """Updating and rebuilding the projection tables (G9)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """The state of a run, as computed from its events."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 import pytest

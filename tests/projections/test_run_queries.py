@@ -1,7 +1,5 @@
 """Reading runs and operations from the projection tables."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime, timedelta
 

@@ -1,7 +1,5 @@
 """The table ``ledger.run`` keeps every field of a run that follows from the log."""
 
-from __future__ import annotations
-
 import json
 
 import asyncpg

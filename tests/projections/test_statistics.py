@@ -1,7 +1,5 @@
 """PostgreSQL learns of the rows that a large fold writes, without waiting for autovacuum."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

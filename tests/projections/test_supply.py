@@ -1,7 +1,5 @@
 """Who supplies what: the claims in ``blame``, the numbers by kind and field, and the values behind them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """The shortcut of passes that deliver by Proposed Change."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A running service, and the teams that use it from other hosts."""
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import dataclass, replace
 from pathlib import Path

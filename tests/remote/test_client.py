@@ -1,7 +1,5 @@
 """What a client makes of a foreign server, of a server's faults, and of the plans that it is sent."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import httpx

@@ -1,7 +1,5 @@
 """A committer chooses the IDs of her runs, in order to get one approved in place of another."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 from collections.abc import Iterator

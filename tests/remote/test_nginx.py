@@ -1,7 +1,5 @@
 """The dashboard and the API behind a real nginx with the example file. Only its ports and paths are replaced."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

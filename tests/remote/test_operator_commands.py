@@ -1,7 +1,5 @@
 """An operator's commands give the same output and exit codes with a token as with a database login."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """A producer with a URL and a token gets the same results as one with the database."""
 
-from __future__ import annotations
-
 import copy
 import json
 import shlex

@@ -1,7 +1,5 @@
 """Uploads are untrusted, prove who has committed, and are removed when no writer needs them."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import io

@@ -11,8 +11,6 @@ refers to the VLAN by its number, so ``init`` makes that number a row id. In add
 * If nothing is faulty, waiting or rejected, then Infrahub has the site's name, the VLANs and the cables of the sheets.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace

@@ -14,8 +14,6 @@ have no model of the planner. They compare Infrahub before and after each step w
 * The status warns about a typo exactly while the rows mention both Leeds and Leesd.
 """
 
-from __future__ import annotations
-
 import csv
 import re
 from collections import Counter

@@ -1,7 +1,5 @@
 """Random edits of spreadsheets with cables, VLANs and a renamed site. ``SHEET_SEEDS=1-60`` runs more of them."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """A reference to one of two rows with the same identity never reaches the node of the other."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

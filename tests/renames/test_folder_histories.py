@@ -5,8 +5,6 @@ the sync prunes, and the approval rules. Each seed has a second history, in whic
 related objects are removed later. ``-k later_removals`` selects those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Objects keep their nodes when their ids come from other columns, and peers are found by any declared key."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

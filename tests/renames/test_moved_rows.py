@@ -1,7 +1,5 @@
 """Decisions about an ``update_only`` row that follows its name to another object."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import load_settings

@@ -1,7 +1,5 @@
 """Renamed rows keep their nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """A row that is pasted twice, or that has the id of another row, does not stop the sync of the other rows."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import PlanOptions

@@ -1,7 +1,5 @@
 """A name or a row id is used again before the change that gives it up has been applied."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

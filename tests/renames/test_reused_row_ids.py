@@ -1,7 +1,5 @@
 """An id that a pass has not found may be another object's when it returns."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 

@@ -1,7 +1,5 @@
 """A uniqueness constraint reveals a rename only if it has an attribute, and none of its values is blank."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

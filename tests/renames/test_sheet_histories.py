@@ -3,8 +3,6 @@
 ``SHEET_SEEDS=1-100`` runs more of them. ``test_folder_histories`` has those with a mapping from ``init``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from random import Random

@@ -1,7 +1,5 @@
 """A site, a rack or a VLAN that is renamed in a sheet waits for a person, and then keeps its id."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The compose file, the Dockerfile and their guides match the application. ``test_compose_services`` runs it."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

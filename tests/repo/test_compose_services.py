@@ -3,8 +3,6 @@
 Compose resolves the file. Only host names, ports and mounted paths are then replaced by local ones.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Every citation of a decision record leads to a record. ``test_links`` checks the Markdown links to them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

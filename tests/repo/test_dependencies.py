@@ -1,7 +1,5 @@
 """The runtime dependencies are complete, install on each supported Python, and leave room for infrahubctl."""
 
-from __future__ import annotations
-
 import ast
 import re
 import sys

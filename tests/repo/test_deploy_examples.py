@@ -1,7 +1,5 @@
 """The files in ``examples/deploy`` use existing metrics, settings and commands."""
 
-from __future__ import annotations
-
 import configparser
 import json
 import os

@@ -1,7 +1,5 @@
 """Every ``apply-ledger`` command in the README, the pages and the examples is one that the program accepts."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import textwrap

@@ -1,7 +1,5 @@
 """The generated files are current and complete."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import Iterator

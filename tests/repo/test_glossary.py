@@ -1,7 +1,5 @@
 """The glossary stays short, and the pages do without the old words for "not applied" (ADR 0035)."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Relative links in the documentation point to existing files, headings and functions."""
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

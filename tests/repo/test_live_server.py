@@ -1,7 +1,5 @@
 """Process management and server selection of the live tests."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The compose file and the documentation use the pinned server versions."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The mutants of ``make mutants`` match the current code and tests."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """What the Python API exports and documents."""
 
-from __future__ import annotations
-
 import inspect
 import re
 import subprocess

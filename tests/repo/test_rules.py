@@ -1,7 +1,5 @@
 """Every rule and every field failure has a test."""
 
-from __future__ import annotations
-
 import pytest
 
 from scripts.docs.rules import collect_tests, load_rules

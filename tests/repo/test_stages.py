@@ -1,7 +1,5 @@
 """The rule that keeps slow tests out of ``make test``."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

@@ -3,8 +3,6 @@
 ``APPLY_LEDGER_TEST_PYTHON`` names another interpreter to install it for. The installation needs a package index.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Infrahub moves to another address, is replaced, or is restored from a backup."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

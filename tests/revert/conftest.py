@@ -1,7 +1,5 @@
 """A sandbox with every shape of link that a revert must restore."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Reverting a run on the default branch after its branch was merged."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

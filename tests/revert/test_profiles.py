@@ -1,7 +1,5 @@
 """Documents and reverts of objects that get values and peers from a profile."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """A revert restores the earlier objects and ownership. Set ``REVERT_SEEDS`` to run more histories."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from copy import deepcopy

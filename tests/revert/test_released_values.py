@@ -1,7 +1,5 @@
 """A revert neither erases a value that only a silent source has supplied, nor ends its protection."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """What the ledger knows about the objects of a kind that is renamed in the schema, or removed from it."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator, Mapping

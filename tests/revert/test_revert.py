@@ -1,7 +1,5 @@
 """What a revert restores, and what it leaves alone."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

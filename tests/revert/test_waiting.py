@@ -1,7 +1,5 @@
 """A revert waits briefly for the sync of its run."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """The ``plan`` and ``show`` commands."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """A review starts with what a person has retired, and counts what goes with it."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable

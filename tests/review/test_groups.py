@@ -1,7 +1,5 @@
 """A large plan starts with groups of equal changes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from pathlib import Path
 

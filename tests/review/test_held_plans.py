@@ -1,7 +1,5 @@
 """The review of a held plan says why each change waits."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

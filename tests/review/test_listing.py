@@ -1,7 +1,5 @@
 """The order, counts, search and values of a review."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

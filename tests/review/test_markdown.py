@@ -1,7 +1,5 @@
 """The review for a pull request comment."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from markdown_it import MarkdownIt

@@ -1,7 +1,5 @@
 """Objects are shown by the name that a person would say."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Reviews show the inputs of a plan and whether it is stale."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

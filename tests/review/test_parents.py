@@ -1,7 +1,5 @@
 """Creates and updates are grouped under their parents too. The dashboard's tests cover deletes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.plan.model import PlannedOperation

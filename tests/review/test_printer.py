@@ -1,7 +1,5 @@
 """Long lines of a review are wrapped."""
 
-from __future__ import annotations
-
 from io import StringIO
 
 from rich.console import Console

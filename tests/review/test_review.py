@@ -1,7 +1,5 @@
 """The terminal and JSON forms of a review."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Secret fields are recognised by name, and masked in values and in texts that quote them."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger.core.schema import Attribute

@@ -1,7 +1,5 @@
 """Unsafe, secret and long text in a review."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A source and a sandbox for ``init``, and the means to see what its files would write."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import lzma

@@ -3,8 +3,6 @@
 Each function takes the number of the poll, which changes only counters and times. It returns the content by file name.
 """
 
-from __future__ import annotations
-
 import json
 import zlib
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """A small inventory, and the means to run ``init`` on a file that describes it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

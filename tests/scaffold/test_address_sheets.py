@@ -1,7 +1,5 @@
 """``init`` on the usual sheets of ports and addresses, whose rows name a device."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

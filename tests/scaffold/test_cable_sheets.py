@@ -1,7 +1,5 @@
 """``init`` on sheets of cables, and what a sync makes of the edits that follow."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

@@ -1,7 +1,5 @@
 """``init`` on files with the headings of NetBox or Nautobot, which get the rules that a server gets."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The files, errors and report of ``init``, and the same report in ``doctor``."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Which values and links the report of ``init`` and ``doctor`` counts as delivered, and which it names as lost."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

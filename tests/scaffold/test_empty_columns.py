@@ -1,7 +1,5 @@
 """Empty columns: those that ``init`` maps, and the advice to run ``init --update`` once another has a value."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from pathlib import Path

@@ -1,7 +1,5 @@
 """``init`` on files that describe objects which Infrahub already has."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """``init`` on the recorded demo inventories."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

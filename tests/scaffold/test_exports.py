@@ -1,7 +1,5 @@
 """The exports of real tools as second sources, beside NetBox's demo devices in schema library 2.0."""
 
-from __future__ import annotations
-
 import copy
 import csv
 import json

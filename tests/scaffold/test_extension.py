@@ -1,7 +1,5 @@
 """How the schema extension gives a home to the tables and columns that a schema lacks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The columns that ``init`` maps in an entry that only updates, and ``--add`` for the others."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

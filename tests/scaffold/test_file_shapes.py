@@ -1,7 +1,5 @@
 """``init`` on keyed results and workbooks, and on folders in which it can read nothing."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``init`` on CSV and JSON Lines files whose columns and ids follow no convention."""
 
-from __future__ import annotations
-
 import json
 
 import pytest

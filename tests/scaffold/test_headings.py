@@ -1,7 +1,5 @@
 """What the name of a file and its headings say about a kind."""
 
-from __future__ import annotations
-
 from functools import cache
 
 import pytest

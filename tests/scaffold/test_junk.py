@@ -1,7 +1,5 @@
 """Placeholders, a spreadsheet's accidents and broken files replace no value."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from pathlib import Path

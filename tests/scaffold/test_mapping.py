@@ -1,7 +1,5 @@
 """How ``init`` fits NetBox to a schema that it has never seen."""
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 from pathlib import Path

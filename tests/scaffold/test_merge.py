@@ -1,7 +1,5 @@
 """The three-way merge of generated files into edited ones."""
 
-from __future__ import annotations
-
 import re
 
 import yaml

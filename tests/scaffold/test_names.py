@@ -1,7 +1,5 @@
 """The name that ``init`` gives a sync, and its files in a folder that has another one."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from types import SimpleNamespace
 from typing import cast

@@ -1,7 +1,5 @@
 """Contacts and the tables of plug-ins, which ``init`` maps only on request."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

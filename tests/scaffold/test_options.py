@@ -1,7 +1,5 @@
 """What ``init`` can be told about a file, and the commands that it advises if nothing fits."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import subprocess

@@ -1,7 +1,5 @@
 """The schema's own fields and choices come first, and the extension adds only what today's data needs."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

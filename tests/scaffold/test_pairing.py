@@ -1,7 +1,5 @@
 """Which kind ``init`` chooses for a table, what it says about that, and how ``--pair`` corrects it."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.scaffold.conftest import Row, Trial, choice, dropdown, kind, row

@@ -1,7 +1,5 @@
 """Links between files whose cells do not hold the key of their peer."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.scaffold.conftest import Trial, kind

@@ -1,7 +1,5 @@
 """The read-back, by which other tests judge a sync, notices each sort of fault."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import pytest

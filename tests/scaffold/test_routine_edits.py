@@ -1,7 +1,5 @@
 """Edits in NetBox and Nautobot that need no person: a new role, a new choice of a custom field and a renamed site."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

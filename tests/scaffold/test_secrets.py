@@ -1,7 +1,5 @@
 """Secrets with unusual names: ``init`` quotes no unmapped value, and lists the custom text fields that it maps."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """The mapping of a sheet is short enough to correct by hand, and an update keeps what it says."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """``init`` on one flat sheet of devices, whose columns name their peers."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

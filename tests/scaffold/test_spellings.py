@@ -1,7 +1,5 @@
 """The names and values that ``init`` makes up: the same from each source, and the same as in earlier releases."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """``init --update`` on the next day, and the messages of a sync that lead to it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest.mock import AsyncMock
 

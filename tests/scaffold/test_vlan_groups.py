@@ -1,7 +1,5 @@
 """Sheets of VLANs without a group, for a schema whose key includes one."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.scaffold.conftest import Trial, kind

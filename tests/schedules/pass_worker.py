@@ -4,8 +4,6 @@ Each line of the input names a job and its deadline in seconds, as in ``hang 600
 the worker prints the exit status of the pass when the pass has ended.
 """
 
-from __future__ import annotations
-
 import asyncio
 import importlib
 import json

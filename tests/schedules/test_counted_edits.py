@@ -1,7 +1,5 @@
 """``drift`` lists every manual edit that a sync counts or asks about."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path

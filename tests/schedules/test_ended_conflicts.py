@@ -1,7 +1,5 @@
 """The status of a sync drops a conflict as soon as the ledger shows that the conflict has ended."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """A sync has the name in its file, and a schedule's own name cannot stand in for that."""
 
-from __future__ import annotations
-
 import asyncio
 from pathlib import Path
 

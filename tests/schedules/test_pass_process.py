@@ -1,7 +1,5 @@
 """The processes of passes, below a worker that only starts them."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Scheduled passes, their status and their directories, with a real ledger and the sandbox."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import json

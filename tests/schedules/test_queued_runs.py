@@ -1,7 +1,5 @@
 """A pass waits for the queued and running runs of its source."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

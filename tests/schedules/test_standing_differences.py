@@ -1,7 +1,5 @@
 """A run stores what it changes, and only counts the differences that it leaves."""
 
-from __future__ import annotations
-
 import shutil
 from typing import Any
 

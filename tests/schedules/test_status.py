@@ -1,7 +1,5 @@
 """A sync is ``in_sync`` only if Infrahub has what its source asks for, apart from what a setting leaves alone."""
 
-from __future__ import annotations
-
 import pytest
 
 from ledger import PlanOptions, Prompts

@@ -1,7 +1,5 @@
 """A sync that does not prune reports the objects that have left its source, for as long as they stay."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -1,7 +1,5 @@
 """Schedules in real worker processes."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import time

@@ -1,7 +1,5 @@
 """An OTLP/HTTP collector that keeps spans for assertions."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The worker process: health, metrics, tracing and supervision."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A real ``apply-ledger work`` process."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress

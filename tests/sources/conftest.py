@@ -1,7 +1,5 @@
 """A destination for the tests that plan from a source."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Opening a file source as a plan or ``init`` would."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

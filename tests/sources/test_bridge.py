@@ -1,7 +1,5 @@
 """The bridge to infrahub-sync's adapters. A stand-in for that package lets this interpreter run them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

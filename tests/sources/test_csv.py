@@ -1,7 +1,5 @@
 """The CSV source and the conversion of its cells."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

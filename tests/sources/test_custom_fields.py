@@ -1,7 +1,5 @@
 """Which custom fields stay in a cached row, for each way in which a mapping can read them."""
 
-from __future__ import annotations
-
 import json
 import re
 from typing import Any

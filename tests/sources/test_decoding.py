@@ -1,7 +1,5 @@
 """Every kind of text file that a user gives us is decoded alike."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

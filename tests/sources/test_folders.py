@@ -1,7 +1,5 @@
 """What all file sources share, and folders with a file for each host."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

@@ -1,7 +1,5 @@
 """The source of JSON and YAML files."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The paging styles of ``genericrestapi``: a read is complete, refused, or known to be doubtful."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from pathlib import Path

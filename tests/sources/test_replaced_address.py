@@ -1,7 +1,5 @@
 """An environment variable does not redirect a sync from the server that its file names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path

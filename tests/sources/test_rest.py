@@ -1,7 +1,5 @@
 """The REST sources against recorded responses, with paging faults."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from itertools import islice
 from pathlib import Path

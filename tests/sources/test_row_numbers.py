@@ -1,7 +1,5 @@
 """Messages number the rows of a sheet as a spreadsheet program does."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Sync and run directories."""
 
-from __future__ import annotations
-
 import os
 import re
 import stat

@@ -1,7 +1,5 @@
 """Syncs from recorded NetBox and Nautobot servers, and from Infrahub, to the sandbox."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from unittest.mock import AsyncMock

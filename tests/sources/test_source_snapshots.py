@@ -1,7 +1,5 @@
 """Snapshots preserve every column and value, or the plan is refused."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, date, datetime
 from decimal import Decimal

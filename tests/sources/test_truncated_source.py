@@ -1,7 +1,5 @@
 """A truncated source does not cause mass deletes."""
 
-from __future__ import annotations
-
 import io
 
 import pytest

@@ -1,7 +1,5 @@
 """The source of workbooks."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import date, datetime, time, timedelta
 from pathlib import Path

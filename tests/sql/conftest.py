@@ -12,8 +12,6 @@ Runs, in order:
 A pass of the source `sheet` has failed, and that sync was then forgotten.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 from unittest import mock

@@ -1,7 +1,5 @@
 """The SQL panels of the example Grafana dashboard work with only the reader role."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

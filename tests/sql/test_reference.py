@@ -1,7 +1,5 @@
 """The queries and tables in ``docs/reference/sql.md`` work with only the reader role."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Any

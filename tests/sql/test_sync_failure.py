@@ -1,7 +1,5 @@
 """``ledger.sync_failure`` has one row for each period in which a sync was failing."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 
 import asyncpg

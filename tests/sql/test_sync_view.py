@@ -1,7 +1,5 @@
 """``ledger.sync`` shows a reader what ``status`` shows, and a failure lasts until the sync gets through."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from dataclasses import dataclass, field
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """A registered binding with a writer, on each supported version of PostgreSQL."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Helpers for tests that bypass the store and speak SQL."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Any

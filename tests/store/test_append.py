@@ -1,7 +1,5 @@
 """Appending events: order, retries, uniqueness and the in-flight marker."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from dataclasses import replace

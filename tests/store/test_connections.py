@@ -1,7 +1,5 @@
 """Connecting, and what happens when the database is lost, stalls or runs out of resources."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import socket

@@ -1,7 +1,5 @@
 """The embedded PostgreSQL server."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

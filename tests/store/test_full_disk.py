@@ -1,7 +1,5 @@
 """A full disk under the run directories gives a plain error, and never loses what the ledger records."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Submitting and closing commands."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from typing import Any

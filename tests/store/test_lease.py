@@ -1,7 +1,5 @@
 """Leases, fencing and settle periods."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

@@ -1,7 +1,5 @@
 """Installing and migrating the schema."""
 
-from __future__ import annotations
-
 import asyncio
 import re
 import shutil

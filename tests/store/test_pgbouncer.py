@@ -1,7 +1,5 @@
 """The ledger behind a real PgBouncer with its default settings."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """No service role can bypass the ledger's functions, and nobody can change what is recorded."""
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from contextlib import AsyncExitStack

@@ -1,7 +1,5 @@
 """What the ledger knows about the earlier runs of a source."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import dataclass
 from functools import partial

@@ -11,8 +11,6 @@ Reverts, restores and people's own edits are not judged. No simulation has docum
 anything before a source's first sync.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Set
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Shared fixtures for PostgreSQL, Kafka and a live Infrahub."""
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import os

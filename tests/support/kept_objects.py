@@ -13,8 +13,6 @@ keeps sw1 with its port, its address and the cable, and leaves sw2 undecided. If
 port is no longer kept, but the address and the cable still are.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Set
 from dataclasses import dataclass

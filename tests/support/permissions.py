@@ -1,7 +1,5 @@
 """The Infrahub roles of the documentation, so that tests use exactly what readers are told to grant."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A source with one device and six ports, of which ``e3`` can be given an address."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

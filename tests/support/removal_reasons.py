@@ -11,8 +11,6 @@ The facts come from the history's rows and decisions, from the reviews and from 
 teach a history a new kind of edit, add its consequences to its facts. A pass that makes no plan has no verdicts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager
 from dataclasses import dataclass

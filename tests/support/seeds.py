@@ -1,7 +1,5 @@
 """Selecting the seeds of a simulation."""
 
-from __future__ import annotations
-
 import os
 
 

@@ -9,8 +9,6 @@
 Nothing here measures time, so a busy machine selects the same tests as an idle one.
 """
 
-from __future__ import annotations
-
 import multiprocessing.process
 import subprocess
 from collections.abc import Callable, Generator

@@ -1,7 +1,5 @@
 """Polling for conditions that have no event to wait on. The test's timeout bounds the wait."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 

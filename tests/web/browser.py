@@ -1,7 +1,5 @@
 """Headless Chromium, and pages that record errors and policy violations."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

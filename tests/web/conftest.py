@@ -1,7 +1,5 @@
 """Servers on the recorded scenario. They are shared, so their tests run on one event loop."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass

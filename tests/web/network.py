@@ -1,7 +1,5 @@
 """A dashboard for a network of switches, and functions that read and use its reviews."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 

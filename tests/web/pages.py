@@ -1,7 +1,5 @@
 """The URL of each kind of page in the scenario, by a short name, for tests and screenshots."""
 
-from __future__ import annotations
-
 from urllib.parse import quote
 
 from tests.web.scenario import ENDLESS, OBJECT_PAGES, PICTURE, REVERSED, SCRIPT, SITE_PAGE

@@ -7,8 +7,6 @@ It adds rejected messages, a worker, a checkpoint and these runs to the audit sc
     run-waits     is committed but never started
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory

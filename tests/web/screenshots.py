@@ -1,7 +1,5 @@
 """Takes screenshots of the dashboard's pages: ``python -m tests.web.screenshots --to FOLDER [--empty] [NAME ...]``."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 from collections.abc import Sequence

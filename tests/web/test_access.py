@@ -1,7 +1,5 @@
 """Tokens, roles, sessions and the protections that apply to every request."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from typing import Any, NoReturn

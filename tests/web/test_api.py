@@ -1,7 +1,5 @@
 """Reading the ledger through the HTTP API."""
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from typing import Any, NoReturn

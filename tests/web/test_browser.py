@@ -1,7 +1,5 @@
 """The dashboard in Chromium: accessibility, layout, scripts and the keyboard."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 

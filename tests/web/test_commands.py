@@ -1,7 +1,5 @@
 """Commit, resume and stop, through the API and the dashboard's forms."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The pages that show who supplies what, and the syncs that need attention."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """What the dashboard's pages tell their readers."""
 
-from __future__ import annotations
-
 import html
 import re
 import unicodedata

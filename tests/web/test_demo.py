@@ -1,7 +1,5 @@
 """``make dashboard``, as a visitor sees it."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

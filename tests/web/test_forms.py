@@ -3,8 +3,6 @@
 An HTTP client sends the fields that a test's author has thought of. Only a browser sends what the template has.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass

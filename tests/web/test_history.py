@@ -1,7 +1,5 @@
 """The history of a period, in the API and in the dashboard."""
 
-from __future__ import annotations
-
 import csv
 import html
 import re

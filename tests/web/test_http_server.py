@@ -1,7 +1,5 @@
 """Start and shutdown of the HTTP server."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import socket

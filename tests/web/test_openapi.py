@@ -1,7 +1,5 @@
 """The OpenAPI document suits the programs that generate clients from it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

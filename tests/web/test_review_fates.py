@@ -1,7 +1,5 @@
 """A review says what is true now: what has become of each change, and what may have changed since the request."""
 
-from __future__ import annotations
-
 import re
 
 from ledger.app.admin.freezes import freeze_destination

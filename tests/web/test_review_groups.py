@@ -1,7 +1,5 @@
 """A request is reviewed and rejected device by device."""
 
-from __future__ import annotations
-
 import pytest
 
 from tests.support.harness.network import CABLE, Network, cli_with_device_in_port_key, get_request

@@ -1,7 +1,5 @@
 """Reviews of stored and saved plans, and the decision form."""
 
-from __future__ import annotations
-
 import asyncio
 import html
 import re

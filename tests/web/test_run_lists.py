@@ -1,7 +1,5 @@
 """What the dashboard's lists say about each run, and how the search finds a run by its ticket."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import AsyncIterator

@@ -4,8 +4,6 @@
 so people see it, but no event may have it. The routes are read from the application, so that a new one is swept too.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -1,7 +1,5 @@
 """End-to-end tests of the ``serve``, ``up`` and ``token`` commands."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

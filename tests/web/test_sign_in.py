@@ -1,7 +1,5 @@
 """Signing in with OpenID Connect. With ``KEYCLOAK_HOME``, the browser test uses a real Keycloak."""
 
-from __future__ import annotations
-
 import os
 import time
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """Static checks of the templates, scripts and vendored files."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 from pathlib import Path

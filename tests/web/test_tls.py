@@ -1,7 +1,5 @@
 """TLS contexts verify the server and never log session keys."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A binding in the shared ledger for each test."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 

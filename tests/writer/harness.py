@@ -1,7 +1,5 @@
 """A real writer and ledger, with a scripted destination or with a sandbox."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field

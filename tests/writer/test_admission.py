@@ -1,7 +1,5 @@
 """The checks before a run's first write. ``tests/plan`` has the cases of damaged files and invalid operations."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from datetime import timedelta

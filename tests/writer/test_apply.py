@@ -1,7 +1,5 @@
 """The apply loop: order, in-flight markers, outcomes and retries."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Attempts to get a plan applied without an approver, against the real database, API and writer."""
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from collections.abc import AsyncIterator, Iterator

@@ -1,7 +1,5 @@
 """The approval gate, with the real planner and writer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from pathlib import Path

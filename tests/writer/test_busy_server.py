@@ -1,7 +1,5 @@
 """A writer that waits for a busy Infrahub, and what ends that wait."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path

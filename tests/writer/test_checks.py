@@ -1,7 +1,5 @@
 """The check of a write whose outcome is unknown, and what the projections make of its answer."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """``apply`` with --dry-run and --replan, and beside a worker."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Commit, resume and stop commands, interrupts and shutdowns."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import replace

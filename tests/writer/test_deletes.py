@@ -1,7 +1,5 @@
 """Executed deletes, with the real writer against a sandbox."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

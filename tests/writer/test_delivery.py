@@ -1,7 +1,5 @@
 """The default branch's writer delivers plans through branches and Proposed Changes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 

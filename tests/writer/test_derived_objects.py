@@ -1,7 +1,5 @@
 """Artifacts and generator instances go with their object, under a scope that names neither."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

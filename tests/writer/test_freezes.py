@@ -1,7 +1,5 @@
 """The writer and the database during a freeze."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Freshness checks, with the real planner and writer against a sandbox."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Held plans in the writer: who may decide, what makes them stale, and how requests and rejections are narrowed."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The lease, the check before each request, and the takeover from a dead writer (G2, G4)."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress

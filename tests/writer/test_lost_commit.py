@@ -1,7 +1,5 @@
 """A run whose connection to the ledger fails, before or after a transaction has committed."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 import pytest

@@ -1,7 +1,5 @@
 """Which interrupted runs a worker continues."""
 
-from __future__ import annotations
-
 from datetime import timedelta
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The writer enforces ownership, whoever made the plan and whatever has happened since."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from typing import Any
 from unittest.mock import AsyncMock

@@ -1,7 +1,5 @@
 """Partial updates, clears, steps and re-keys, from the request to history, drift and restore."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path

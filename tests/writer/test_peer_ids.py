@@ -1,7 +1,5 @@
 """The node ids of peers in outcomes. ``tests/audit/test_links.py`` shows what the projections make of them."""
 
-from __future__ import annotations
-
 import uuid
 
 import pytest

@@ -1,7 +1,5 @@
 """A declared precedence is resolved against the schema."""
 
-from __future__ import annotations
-
 import tomllib
 
 import pytest

@@ -1,7 +1,5 @@
 """The writer keeps a source within its scope, however the plan was made."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The long-running worker: claims on demand, health, restarts and waiting for it."""
 
-from __future__ import annotations
-
 import asyncio
 import errno
 from collections.abc import AsyncIterator, Sequence

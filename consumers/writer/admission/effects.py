@@ -7,8 +7,6 @@ Nodes are looked up in Infrahub rather than in the ledger, for two reasons. Diff
 different fields, and the ledger does not know about manual renames and deletes.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A claim with ``is_gone`` makes the history show its object as deleted, or as exi
 object, so no other check would notice a false statement. This check therefore runs even if freshness checks are off.
 """
 
-from __future__ import annotations
-
 from consumers.writer.history import RunHistory
 from ledger.core.errors import Finding
 from ledger.infrahub.destination import OpenDestination

@@ -16,8 +16,6 @@ This module calls such a relationship a *single end*, and treats the linked node
 no owner, because each link in the list is claimed separately.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -7,8 +7,6 @@ Keys that result from the plan's own changes are not checked. For example, if th
 then ``core / eth0`` refers to a port of that switch, even if a different port had that key before.
 """
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -13,8 +13,6 @@ The objects that the operations write or delete need no extra check. Infrahub re
 kind, and the writer already compares each planned delete with what Infrahub would really remove.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection, Sequence
 

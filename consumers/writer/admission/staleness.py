@@ -16,8 +16,6 @@ withdraw any waiting change that the source no longer asks for. After the approv
 affected values have not changed in Infrahub. A transfer of ownership still makes the plan stale.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from datetime import datetime

@@ -5,13 +5,10 @@ starts a second writer to apply the plan there, and opens the Proposed Change. E
 been done, so after a crash the next writer can start again from the beginning.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 from consumers.writer.admission.checks import Admission
 from consumers.writer.commands import prepare_queue
@@ -37,7 +34,6 @@ from ledger.plan.read import PlanArtifact
 from ledger.plan.saved import verify_stored_plan
 from ledger.store.inbox import RunCommand
 
-_T = TypeVar("_T")
 _MAX_SENDS = 3
 
 CommandExecutor = Callable[[WriterSession, RunCommand, Signals], Awaitable[object]]
@@ -249,7 +245,7 @@ class BranchDelivery:
         self._require_own(await branches.find(self._branch))
         try:
             await branches.propose(self._branch, name, description)
-        except (DestinationUnavailableError, StoreError):
+        except DestinationUnavailableError, StoreError:
             raise
         except ApplyLedgerError as error:
             raise ApplyLedgerError(
@@ -265,7 +261,9 @@ class BranchDelivery:
         if branch.description != describe_branch(self._commit.run_id):
             raise _build_refusal(self._commit, f"somebody else has created a branch named '{self._branch}'")
 
-    async def _create_once(self, find: Callable[[], Awaitable[_T | None]], create: Callable[[], Awaitable[None]]) -> _T:
+    async def _create_once[T](
+        self, find: Callable[[], Awaitable[T | None]], create: Callable[[], Awaitable[None]]
+    ) -> T:
         """Return the result of ``find``, calling ``create`` first if needed.
 
         Only ``find`` proves that a create worked.
@@ -293,7 +291,7 @@ class BranchDelivery:
         self._settled_at = 0.0
         return found
 
-    async def _find_settled(self, find: Callable[[], Awaitable[_T | None]]) -> _T | None:
+    async def _find_settled[T](self, find: Callable[[], Awaitable[T | None]]) -> T | None:
         while True:
             is_settled = read_clock() >= self._settled_at
             await self._session.keeper.renew_if_needed()

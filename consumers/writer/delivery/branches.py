@@ -24,8 +24,6 @@ If a different Infrahub server appears at the same address, every recorded branc
 event is therefore recorded until somebody has accepted the new server (see ``ledger.lifecycle.servers``).
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -6,8 +6,6 @@ data. For example, if a device was created only on ``week1`` and now exists on t
 merged.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping
 from typing import Any

@@ -3,8 +3,6 @@
 The writer of the default branch does this work. The writer never merges a Proposed Change.
 """
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import structlog
@@ -127,7 +125,7 @@ async def remove_expired_branches(session: WriterSession) -> None:
             return
         except LeaseHeldError:
             continue  # The branch is deleted, but its writer has yet to notice. The next call records the removal.
-        except (StoreError, LeaseLostError):
+        except StoreError, LeaseLostError:
             raise
         except ApplyLedgerError as error:
             _log.warning("branch not removed", branch=proposal.branch, error=str(error))

@@ -8,8 +8,6 @@ it accepts a plan or retries an operation. Otherwise, a check could mistake the 
 of the uncertain write.
 """
 
-from __future__ import annotations
-
 import asyncio
 from functools import partial
 

@@ -8,8 +8,6 @@ Values are read and compared in the same way as in ``admission.freshness``. The 
 value, because every database role can read the explanation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any

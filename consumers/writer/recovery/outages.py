@@ -4,8 +4,6 @@ The worker submits an ordinary resume command. The run therefore goes through al
 previous options.
 """
 
-from __future__ import annotations
-
 import uuid
 from contextlib import suppress
 from datetime import timedelta

@@ -4,8 +4,6 @@ This is an ordinary ``apply-ledger up`` in which deletes and large plans need ap
 provider are stand-ins.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

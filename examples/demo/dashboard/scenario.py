@@ -1,7 +1,5 @@
 """What happens before the visitor arrives. Each of three sources is left with one thing to decide."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

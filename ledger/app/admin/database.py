@@ -1,7 +1,5 @@
 """Administration of the ledger's database."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import AsyncIterator, Mapping

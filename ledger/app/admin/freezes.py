@@ -4,8 +4,6 @@ While a destination is frozen, apply-ledger starts no new writes to it. The free
 neither command needs a running worker or a connection to Infrahub.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """The ``kafka init`` command, which prepares the brokers for an installation."""
 
-from __future__ import annotations
-
 from ledger.app.context import Context
 from ledger.core.errors import ApplyLedgerError, format_sentence
 from ledger.kafka.group import check_group

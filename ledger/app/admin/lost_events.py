@@ -9,8 +9,6 @@ and ``accept-loss`` read the topics themselves, so that an administrator can dea
 starts.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 

@@ -3,8 +3,6 @@
 ``docs/reference/permissions.md`` documents the same permissions for users.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 

@@ -15,8 +15,6 @@ The folder ``assets``                  ``assets``
 =====================================  ==================
 """
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import shlex

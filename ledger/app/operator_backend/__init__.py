@@ -15,8 +15,6 @@ implementation connects to the database, and the other calls the HTTP API. Both 
 The two interfaces are in separate packages because some operator use cases depend on ``Backend``.
 """
 
-from __future__ import annotations
-
 from ledger.app.context import Context
 from ledger.app.operator_backend.interface import OperatorBackend
 from ledger.app.operator_backend.local import LocalOperatorBackend

@@ -7,8 +7,6 @@ The ledger records each source's values, so conflicts can be listed without read
 the ledger with Infrahub, see :mod:`ledger.app.reports.drift`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any
 

@@ -4,8 +4,6 @@ This module does not write to Infrahub. It records the choice and triggers the a
 apply the chosen value. :mod:`ledger.ownership.choices` describes how a choice affects later syncs.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Sequence
 from typing import Annotated, NamedTuple

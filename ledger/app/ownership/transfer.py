@@ -1,7 +1,5 @@
 """Transfer everything that a source owns to another source, or release the source's ownership."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from pydantic import BaseModel, ConfigDict, ValidationError

@@ -3,8 +3,6 @@
 The input is either a sync's configuration file, or a document that lists the desired objects directly.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field

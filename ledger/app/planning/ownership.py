@@ -1,7 +1,5 @@
 """Use the ledger's ownership records to detect a source name that is misspelt or has changed."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import Counter
 from collections.abc import Sequence

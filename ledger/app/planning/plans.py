@@ -7,8 +7,6 @@ which objects came from rows whose IDs have since disappeared from the source. T
 nodes*.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Collection
 from contextlib import suppress

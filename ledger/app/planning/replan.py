@@ -4,8 +4,6 @@ The check compares the final value that each plan gives to each field. It ignore
 intermediate writes, because an edit to an unrelated object can change those details.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path

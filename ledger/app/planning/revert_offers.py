@@ -1,7 +1,5 @@
 """Suggest the tickets and the devices by which a part of a run can be undone."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Load a saved plan for review, and ask the ledger whether the plan is stale or already committed."""
 
-from __future__ import annotations
-
 import asyncio
 from dataclasses import dataclass, replace
 from pathlib import Path

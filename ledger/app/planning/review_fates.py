@@ -9,8 +9,6 @@ Suppose that a request deletes sw1, sw2 and sw3, and that a cable connects sw1 a
 Later decisions change all of this, so a fate describes the present.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Iterable, Sequence
 from operator import attrgetter

@@ -36,8 +36,6 @@ directly to the default branch, even if its entry specified another branch or a 
 setting applies to a manual sync only if deletes require approval and the sync reads its usual data.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

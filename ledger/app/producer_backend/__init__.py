@@ -10,8 +10,6 @@ These commands run on the producer's host, because that host has the source data
 such as ``status`` and ``approve``, can run entirely on the server. They use :mod:`ledger.app.operator_backend` instead.
 """
 
-from __future__ import annotations
-
 from ledger.app.context import Context, ledger_exists
 from ledger.app.lookup import find_run
 from ledger.app.producer_backend.interface import Backend

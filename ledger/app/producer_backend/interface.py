@@ -1,7 +1,5 @@
 """The ``Backend`` interface, which defines the ledger operations needed to create, review and commit plans."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from datetime import datetime

@@ -7,13 +7,11 @@ needs. This data can be very large, so its message saves space in two ways:
 * Ownership records are sent as the raw text from the database, because parsing them would take too much memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime
 from itertools import groupby
 from pathlib import Path
-from typing import Any, Generic, Literal, NamedTuple, Self, TypeVar, get_type_hints
+from typing import Any, Literal, NamedTuple, Self, get_type_hints
 
 from pydantic import ConfigDict, Field, TypeAdapter, create_model
 
@@ -40,8 +38,6 @@ from producers.planner.request import LedgerState
 from producers.planner.result import Plan
 from producers.run_directory import create_sync_directory
 
-T = TypeVar("T")
-
 to_json = TypeAdapter(object).dump_json
 """Encodes any mix of models, dataclasses and plain values."""
 
@@ -56,7 +52,7 @@ class Notice(View):
     text: SafeText
 
 
-class Answer(View, Generic[T]):
+class Answer[T](View):
     """The result of a request, and the notices that the server reported while handling it."""
 
     result: T
@@ -205,11 +201,11 @@ def _list_claims(groups: Iterable[tuple[Approval, list[Change]]]) -> list[HeldCl
     return [HeldClaim(change, approval) for approval, changes in groups for change in changes]
 
 
-def _group_nodes(by_node: Mapping[str, T]) -> list[tuple[T, list[str]]]:
+def _group_nodes[T](by_node: Mapping[str, T]) -> list[tuple[T, list[str]]]:
     return [(value, list(node_ids)) for value, node_ids in groupby(by_node, key=by_node.__getitem__)]
 
 
-def _map_nodes(groups: Iterable[tuple[T, list[str]]]) -> dict[str, T]:
+def _map_nodes[T](groups: Iterable[tuple[T, list[str]]]) -> dict[str, T]:
     return {node_id: value for value, node_ids in groups for node_id in node_ids}
 
 

@@ -3,8 +3,6 @@
 The client needs only the server's URL and an API token. The matching routes are in ``ledger.web.producers``.
 """
 
-from __future__ import annotations
-
 import asyncio
 import uuid
 from collections.abc import Iterator, Mapping, Sequence
@@ -12,7 +10,7 @@ from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ledger.app.context import Context
 from ledger.app.destinations import Target
@@ -44,8 +42,6 @@ from ledger.review.context import ReviewContext
 from ledger.store.syncs import SyncTarget
 from producers.commit import read_run_files
 from producers.planner.request import LedgerState, PastWrites
-
-T = TypeVar("T")
 
 _NAME_BYTES_PER_REQUEST = 2 * 1024**2
 
@@ -211,7 +207,7 @@ class RemoteBackend:
         """Return what the token may do. Raise ``ConfigurationError`` if the server does not declare a destination."""
         return await self._call("access", Access, bindings=bindings)
 
-    async def _call(self, name: str, result_type: type[T], /, **arguments: object) -> T:
+    async def _call[T](self, name: str, result_type: type[T], /, **arguments: object) -> T:
         headers = {"Content-Type": "application/json"}
         return await self._client.call(f"producer/{name}", result_type, content=to_json(arguments), headers=headers)
 

@@ -1,7 +1,5 @@
 """Read the ledger data that the planner needs, such as field ownership, policies and pending approvals."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

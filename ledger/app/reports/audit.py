@@ -4,8 +4,6 @@ The ``url`` and ``branch`` arguments select destinations. If no destination matc
 ``UsageError``.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 In the code, a *binding* is a destination's URL and branch.
 """
 
-from __future__ import annotations
-
 from datetime import datetime
 
 from pydantic import Field

@@ -5,8 +5,6 @@ destination and calls that comparison. It raises an error if a run writes during
 writes would look like manual edits.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from ledger.app.context import Context

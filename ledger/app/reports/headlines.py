@@ -14,8 +14,6 @@ therefore come from a sample of its operations. Every number in a headline is ex
 Headlines are computed when a list is shown. ``Run.title``, which is part of the JSON output, does not depend on them.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Sequence

@@ -12,8 +12,6 @@ PostgreSQL does the counting, and lists the counted objects one page at a time. 
 branch, the report includes an object only if its ownership record has changed on that branch.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

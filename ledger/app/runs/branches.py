@@ -1,7 +1,5 @@
 """Detect Infrahub branches that were merged or deleted, and record those events in the ledger."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress

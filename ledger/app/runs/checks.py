@@ -5,8 +5,6 @@ check the object in Infrahub, so that the new plan is based on accurate records.
 left for the next writer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import suppress

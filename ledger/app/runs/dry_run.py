@@ -1,7 +1,5 @@
 """Perform a dry run: check a saved plan as the writer would, but do not apply the plan."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from consumers.writer.admission.approval import check_approval

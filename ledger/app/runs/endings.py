@@ -1,7 +1,5 @@
 """Record merged and deleted Infrahub branches before a command reads the ledger, so that its result includes them."""
 
-from __future__ import annotations
-
 import asyncio
 
 from ledger.app.context import Context

@@ -3,8 +3,6 @@
 The waiting process either executes the run itself, or monitors the progress of another process.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shlex
 from collections.abc import Sequence
@@ -72,7 +70,7 @@ async def _has_token_and_plan(context: Context, row: BindingRow, run: str, targe
         # The remainder of a partly rejected or withdrawn plan has no files. The writer reads it from the ledger.
         if not await ledger.approvals.is_remainder(row.id, parse_run_id(run)):
             find_run_directory(context.settings.cache_dir, run)  # Raises if the plan is on another host.
-    except (ConfigurationError, NotFoundError):
+    except ConfigurationError, NotFoundError:
         return False
     return True
 

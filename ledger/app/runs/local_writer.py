@@ -4,8 +4,6 @@ Only one process may write to a destination at a time. If the destination has no
 plan. Otherwise, this process monitors the run's progress in the ledger.
 """
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import dataclass, field, replace

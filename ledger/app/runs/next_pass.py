@@ -7,8 +7,6 @@ The database starts no pass during a freeze, or while a run of the source is que
 therefore plans after an approved or resumed run has ended. Failed writes keep backing off.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 import structlog

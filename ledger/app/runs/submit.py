@@ -10,8 +10,6 @@ Running ``apply`` again normally resumes a failed or interrupted run, so that a 
 contrast, receiving a duplicate commit does not resume the run, because messages can be delivered twice by accident.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress

@@ -4,8 +4,6 @@ Uploaded plans are not trusted. The checks in this module only catch invalid upl
 files again before applying the plan (G1). Uploads are removed when they are no longer needed.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager, suppress

@@ -13,8 +13,6 @@ next time they run:
 Neither sync needs a new plan. If this module cannot show that an edit is harmless, the sync creates a plan as usual.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Any

@@ -11,8 +11,6 @@ or that are blocked by an earlier Proposed Change.
 The sync never stops or cancels queued runs, because somebody else may have committed or approved them.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 

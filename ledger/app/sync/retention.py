@@ -11,8 +11,6 @@ disk usage, only these directories are kept for each source:
 The ledger keeps its own copy of every committed plan.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import os

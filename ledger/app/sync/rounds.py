@@ -9,8 +9,6 @@
 The last round decides most of these. The earlier rounds only add their runs.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Literal

@@ -21,8 +21,6 @@ All saved state is one :class:`_SavedPass`, in the sync's ``last-pass.json``. Th
 3. The third pass finds that the source has changed. It plans, and the planner deletes the file.
 """
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json
@@ -137,7 +135,7 @@ class _SavedPass(BaseModel):
     def load(cls, path: Path) -> Self | None:
         try:
             return cls.model_validate_json(path.read_bytes())
-        except (OSError, ValueError):  # This includes a file in another version's format.
+        except OSError, ValueError:  # This includes a file in another version's format.
             return None
 
     def build_rules(self, schema: DestinationSchema) -> EditRules:

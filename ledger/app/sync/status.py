@@ -1,7 +1,5 @@
 """Read the status of syncs. The status is recorded by :mod:`ledger.app.sync.schedules`."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Sequence
 

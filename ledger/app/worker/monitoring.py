@@ -8,8 +8,6 @@ All metrics except ``component_up`` are read from the ledger on each Prometheus 
 reports the same values, and the code that applies plans does not need to track metrics.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
@@ -258,7 +256,7 @@ class Monitor:
             async with asyncio.timeout_at(deadline):
                 ledger = await self._get_ledger()
                 states = await ledger.workers.list_binding_states(self._topics)
-        except (ApplyLedgerError, TimeoutError):
+        except ApplyLedgerError, TimeoutError:
             scrape.add("database_up", 0)
             return
         scrape.add("database_up", 1)

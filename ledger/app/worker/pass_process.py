@@ -13,8 +13,6 @@ a pipe, and extends the deadline whenever the lease is renewed. Deadlines use th
 deadline expires or the pipe closes, so it cannot outlive the lease or the worker.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import importlib

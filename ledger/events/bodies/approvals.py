@@ -1,7 +1,5 @@
 """Define the bodies of the events about a plan that waits: the request, the decision, and what replaces the plan."""
 
-from __future__ import annotations
-
 from pydantic import Field
 
 from ledger.core.principal import Principal, ProofFields

@@ -1,7 +1,5 @@
 """Define the base classes of all event bodies."""
 
-from __future__ import annotations
-
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.plan.canonical import canonical_json_bytes

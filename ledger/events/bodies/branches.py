@@ -1,7 +1,5 @@
 """Define the bodies of the events about branches, and about the delivery of a run as a Proposed Change (ADR 0042)."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pydantic import Field

@@ -1,7 +1,5 @@
 """Define the bodies of the events about a whole destination: its writer, server, schema, log, freezes and pauses."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from pydantic import BaseModel, ConfigDict, Field

@@ -1,7 +1,5 @@
 """Define the bodies of the events about one operation: its outcome, and the later check of an unknown outcome."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal, Self
 

@@ -1,7 +1,5 @@
 """Define the bodies of the events in which a person decides which source owns a value."""
 
-from __future__ import annotations
-
 from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.principal import ProofFields

@@ -1,7 +1,5 @@
 """Define the body of ``policy.changed``, and the settings that it records: precedence, approval rules and scopes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal, Self
 

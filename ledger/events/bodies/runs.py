@@ -1,7 +1,5 @@
 """Define the bodies of the events that commit or refuse a plan, and that start or end its run."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from pydantic import BaseModel, ConfigDict

@@ -14,8 +14,6 @@ To add a page:
 Any ``ApplyLedgerError`` that a route raises is rendered as an error page.
 """
 
-from __future__ import annotations
-
 from fastapi import APIRouter, Depends
 
 from ledger.web.auth import authenticate_page

@@ -5,11 +5,9 @@ lets the server recognise a repeated command. Submitting the form again is there
 stored.
 """
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Mapping
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from fastapi import APIRouter, Form, Request
 from pydantic import BaseModel, Field, ValidationError
@@ -28,7 +26,6 @@ from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_OPERATE], route_class=PageRoute)
 
-RequestT = TypeVar("RequestT", bound=BaseModel)
 CommandKey = Annotated[str, Field(pattern=r"^[A-Za-z0-9_-]{1,64}$")]
 
 
@@ -204,7 +201,7 @@ def render_form(
     )
 
 
-def _validate(kind: type[RequestT], **fields: Any) -> RequestT:
+def _validate[RequestT: BaseModel](kind: type[RequestT], **fields: Any) -> RequestT:
     """Build a request from form fields, or raise a ``UsageError`` that quotes no values."""
     try:
         return kind.model_validate(fields)

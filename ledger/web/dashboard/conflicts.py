@@ -4,8 +4,6 @@ The summary pages count the values of each source, and each count links to a lis
 value to resolve a conflict, a confirmation form shows the competing values and asks for a reason.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from fastapi import APIRouter, Form, Query, Request

@@ -1,7 +1,5 @@
 """Word an error for a page, whose reader has a form, and neither a command line nor an API client."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from starlette.exceptions import HTTPException

@@ -1,7 +1,5 @@
 """The dashboard's form for starting and ending a change freeze."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from fastapi import APIRouter, Form, Request

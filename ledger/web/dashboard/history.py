@@ -1,7 +1,5 @@
 """The dashboard's History page, which lists past changes and offers them for download as CSV or as an audit report."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Annotated, Any, Literal
 

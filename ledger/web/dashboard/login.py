@@ -1,7 +1,5 @@
 """The dashboard's login and logout routes. Users log in with a token or through single sign-on."""
 
-from __future__ import annotations
-
 import secrets
 from dataclasses import asdict, dataclass
 from typing import Annotated

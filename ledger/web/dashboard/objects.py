@@ -1,7 +1,5 @@
 """The dashboard pages for finding objects, and for viewing an object's fields and history."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from fastapi import APIRouter, Query, Request

@@ -3,8 +3,6 @@
 This module also defines the Jinja2 filters, status labels and colours that the templates use.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Mapping, Sequence

@@ -1,7 +1,5 @@
 """The dashboard's forms that plan the revert of a run, or of a part of it. Nothing is written until it is committed."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from fastapi import APIRouter, Form, Request

@@ -3,8 +3,6 @@
 A run is the execution of one plan. An operation is a single create, update or delete in that plan.
 """
 
-from __future__ import annotations
-
 import json
 from datetime import UTC, datetime
 from typing import Annotated, get_args

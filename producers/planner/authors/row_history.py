@@ -21,8 +21,6 @@ The keys of a nested object and the members of a list are also replayed separate
 are named as authors.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import suppress

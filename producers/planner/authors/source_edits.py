@@ -20,8 +20,6 @@ This module runs after the planner has decided which changes to apply, hold for 
 therefore cannot influence those decisions.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace

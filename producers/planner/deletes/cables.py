@@ -16,8 +16,6 @@ The schema does not say that a cable depends on its ports. A sync nevertheless t
 that a cable which stays blocks the delete of sw1. Only an update of the cable itself may take an end off it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from ledger.core.text import format_sources

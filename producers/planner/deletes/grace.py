@@ -16,8 +16,6 @@ The grace period cannot start at the time of planning. A plan must not contain t
 must always produce the same plan (A77).
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 

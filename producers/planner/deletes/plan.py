@@ -16,8 +16,6 @@ interfaces are deleted first. If one interface must stay, the device cannot be d
 delete of the site too.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace

@@ -9,8 +9,6 @@ be fetched by id, as with ``for_each``, ``id_column`` or ``track_renames: false`
 anyway, as a file is, only the objects in Infrahub are checked.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 

@@ -13,8 +13,6 @@ transforms. Other text is not parsed in this way, so "Acme, Inc." remains one na
 translates the parsed value. Blank text is treated as null.
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import re
@@ -131,7 +129,7 @@ def _read_literal(text: str, field: FieldMapping) -> Any:
         return json.loads(stripped)
     try:
         return ast.literal_eval(stripped)
-    except (ValueError, TypeError, SyntaxError, MemoryError, RecursionError):
+    except ValueError, TypeError, SyntaxError, MemoryError, RecursionError:
         return text
 
 
@@ -185,5 +183,5 @@ def parse_list_cell(text: str) -> Any:
 def _parse_json(text: str) -> Any:
     try:
         return json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text

@@ -10,8 +10,6 @@ There are five warnings:
   contains such a value.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any

@@ -7,8 +7,6 @@ Other users can create and delete objects during the read, so a link may point t
 return. Such objects are looked up afterwards.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Iterator, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property

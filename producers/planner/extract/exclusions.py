@@ -13,8 +13,6 @@ Children are excluded automatically because users often cannot write an equivale
 can be filtered by tag, but a port's row does not contain the tags of its device.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache

@@ -10,8 +10,6 @@ A filter may look for a value that no row currently has. The filter is only repo
 the wrong type or belongs to a different field.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Mapping

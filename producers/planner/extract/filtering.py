@@ -18,8 +18,6 @@ The exception is the filter that ``init`` writes to make one rack for each name 
 column is optional: without it, the devices keep their links, and so their racks stay.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 

@@ -10,8 +10,6 @@ Infrahub's dropdown has no such choice. Keeping the old choice would contradict 
 with a warning.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 

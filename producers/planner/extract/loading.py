@@ -3,8 +3,6 @@
 :func:`load_sides` reads both the source and the destination. :func:`read_destination` reads only the destination.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from functools import partial

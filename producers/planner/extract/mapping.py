@@ -3,8 +3,6 @@
 All errors in the mapping, such as an unknown kind or a read-only field, are reported before any source row is read.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace

@@ -15,8 +15,6 @@ If the ledger has seen a missing item before, somebody has removed that item fro
 stays in the configuration, and compiling the mapping reports an error.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence, Set
 from dataclasses import dataclass

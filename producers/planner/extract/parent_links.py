@@ -8,8 +8,6 @@ either link can be used. If a device has no ``ports`` list, the planner knows on
 link must then cover every port of that device.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from producers.config.paths import PARENT_COLUMN, count_parent_steps

@@ -19,8 +19,6 @@ A value that seems to hold a password is *withheld*: the record omits it, as if 
 A row's errors are stored on its record instead of being raised, so that one plan can report the errors of all rows.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from dataclasses import replace

@@ -6,12 +6,10 @@ make duplicate names unique, adjust the spelling of names, set ``row_keys``, and
 To save memory, records share a single copy of equal strings and of equal link dictionaries.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.text import escape_text
@@ -21,8 +19,6 @@ from ledger.plan.describe import format_object, format_value
 from ledger.plan.errors import SchemaMismatchError
 from producers.planner.extract.mapping import EntryMapping
 from producers.planner.extract.references import Reference
-
-_Link = TypeVar("_Link", bound=Hashable)
 
 WITHHELD_ADVICE = (
     "remove the password from the source. If the value is not a secret, set the field's refuse_secrets to false"
@@ -239,7 +235,7 @@ class LinkPool:
     def __init__(self) -> None:
         self._known: dict[Hashable, dict[str, Any]] = {}
 
-    def share(self, links: dict[str, _Link]) -> dict[str, _Link]:
+    def share[Link: Hashable](self, links: dict[str, Link]) -> dict[str, Link]:
         """Return an earlier dictionary that equals ``links``, or else ``links``. Nobody may change it afterwards."""
         return self._known.setdefault(tuple(links.items()), links)
 

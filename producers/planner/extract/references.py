@@ -11,8 +11,6 @@ The interpretation never depends on which ids or names happen to exist in the so
 If a name has several parts, each part can come from its own column, as with ``mapping: [Device, Interface]``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple

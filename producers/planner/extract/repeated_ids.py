@@ -17,8 +17,6 @@ file's objects is deleted (see ``match.missing_lists``).
 A marker such as ``TBD`` is not an id, and any number of rows may have it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict, deque
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple

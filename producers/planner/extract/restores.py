@@ -13,8 +13,6 @@ restore, because every read of Infrahub overwrites the saved update times that r
 note to the file that contains those times.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gzip
 import zlib
@@ -150,14 +148,14 @@ def _count_older(earlier: UpdateTimes, current: UpdateTimes) -> int:
 def _precedes(time: str, other: str) -> bool:
     try:
         return datetime.fromisoformat(time) < datetime.fromisoformat(other)
-    except (TypeError, ValueError):  # The server has sent a value that is not a time with a time zone.
+    except TypeError, ValueError:  # The server has sent a value that is not a time with a time zone.
         return False
 
 
 def _load(path: Path) -> _LastRead | None:
     try:
         return _LastRead.model_validate_json(gzip.decompress(path.read_bytes()))
-    except (OSError, EOFError, ValueError, zlib.error):
+    except OSError, EOFError, ValueError, zlib.error:
         return None
 
 

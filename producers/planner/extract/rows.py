@@ -12,8 +12,6 @@ If a device row has no ``ports`` column, its ports are unknown. The device then 
 only column is ``_parent``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

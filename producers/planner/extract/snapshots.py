@@ -5,14 +5,12 @@ The folder ``A/`` contains the source rows that passed the filters. The plan's m
 password, because run directories are kept and shared.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import ExitStack
 from datetime import datetime
 from pathlib import Path
 from types import TracebackType
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from ledger.core.schema import Attribute
 from ledger.plan.errors import SchemaMismatchError
@@ -24,8 +22,6 @@ from producers.config.secret_names import holds_secret
 from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord, build_value_error, format_row_number
 from producers.planner.extract.references import encode_reference
-
-_Writer = TypeVar("_Writer", bound=TableWriter)
 
 
 class SnapshotSet:
@@ -56,7 +52,9 @@ class SnapshotSet:
         if error is not None:
             self._stack.__exit__(error_type, error, trace)
 
-    def _open(self, writer_class: type[_Writer], side: str, kind: str, fields: tuple[str, ...]) -> _Writer:
+    def _open[Writer: TableWriter](
+        self, writer_class: type[Writer], side: str, kind: str, fields: tuple[str, ...]
+    ) -> Writer:
         directory = self._run_dir / side
         directory.mkdir(exist_ok=True)
         attributes = self._mapping.schema.kinds[kind].attributes

@@ -5,8 +5,6 @@ nested lists, ``repeated_ids`` checks the row ids, ``record_builder`` turns a ro
 checks the columns for likely mistakes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

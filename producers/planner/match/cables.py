@@ -14,8 +14,6 @@ c1 connects sw1:e1 and sw2:e1, and that its row is edited:
 ``deletes.cables`` has the rule that lets a cable be deleted while its ports still refer to it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Sequence
 from functools import cache
 

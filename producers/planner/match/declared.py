@@ -10,8 +10,6 @@ objects, such as cables, have no key or an ambiguous key. The plan identifies su
 placeholder if the object is new.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field

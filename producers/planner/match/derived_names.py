@@ -14,8 +14,6 @@ The removal of sw1 counts as the cause of the cable's rename (the rename *follow
    device even if the schema has no power ports to link the cable to.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Mapping

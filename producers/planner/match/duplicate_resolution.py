@@ -22,8 +22,6 @@ applied yet. Source B now adds a row sw1 with different values, which probably d
 too. Otherwise B's new device would be permanently matched with the Infrahub object for A's old device.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace

@@ -11,8 +11,6 @@ example, NetBox lists a VRRP address once for each of two routers. The merged ad
 router, and a warning names the interface that was left out.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Sequence
 from dataclasses import replace

@@ -10,20 +10,15 @@ rows cannot be merged if the two rows of ``hosts.csv`` differ, or if the tables 
 field.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Mapping, Sequence, Set
 from dataclasses import replace
 from itertools import combinations
-from typing import TypeVar
 
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.keys import is_usable
 from producers.config.spellings import Spelling, read_spelling
 from producers.planner.extract.records import SourceRecord
-
-_Value = TypeVar("_Value")
 
 
 def can_merge_records(records: Sequence[SourceRecord]) -> bool:
@@ -91,7 +86,9 @@ def _list_positions(records: Sequence[SourceRecord]) -> dict[int, set[str]]:
 def _can_be_one_object(first: SourceRecord, second: SourceRecord, positions: Mapping[int, Set[str]]) -> bool:
     if first.entry is second.entry:
         has_same_fields = _encode_fields(first).keys() == _encode_fields(second).keys()
-        return has_same_fields and all(map(Spelling.fits, _read_spellings(first), _read_spellings(second)))
+        return has_same_fields and all(
+            map(Spelling.fits, _read_spellings(first), _read_spellings(second), strict=False)
+        )
     if first.entry.row_set == second.entry.row_set:  # Two entries for one table must have read the same rows.
         return positions[first.entry.index] == positions[second.entry.index]
     return True
@@ -128,7 +125,7 @@ def _omit(record: SourceRecord, names: Set[str]) -> SourceRecord:
     )
 
 
-def _omit_keys(values: Mapping[str, _Value], names: Set[str]) -> dict[str, _Value]:
+def _omit_keys[Value](values: Mapping[str, Value], names: Set[str]) -> dict[str, Value]:
     return {name: value for name, value in values.items() if name not in names}
 
 

@@ -11,8 +11,6 @@ A sheet of devices often supplies the device types too, with the filter ``vendor
 while its vendor is blank, that filter excludes the new type. sw1 then keeps its type, and the link is left alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import Protocol

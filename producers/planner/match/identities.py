@@ -11,8 +11,6 @@ A record gets no identity in three cases:
 * A parent cannot be found or has no identity. ``references`` reports this case, along with all other bad references.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence, Set
 from enum import Enum, auto
 

@@ -23,8 +23,6 @@ Only locations are recognised by their contents. Giving every device a new platf
 but is not a rename.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from functools import cached_property

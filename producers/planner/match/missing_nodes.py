@@ -11,8 +11,6 @@ A row for the device sw1 looks new if the destination does not have that device.
 In the second case, a row that renames another device to sw1 is skipped too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Iterator, Sequence
 from dataclasses import replace
 from datetime import datetime

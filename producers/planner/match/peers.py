@@ -9,8 +9,6 @@ An interface row can refer to its device in two ways:
 A lookup returns all matches. The caller decides what to do if there is no match or more than one.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import cache, cached_property, partial

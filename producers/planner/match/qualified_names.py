@@ -25,8 +25,6 @@ other site may be the same site under its old name. Only matching can tell, so t
 rack whose site turns out to be renamed keeps its plain name.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from functools import cached_property

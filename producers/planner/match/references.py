@@ -11,8 +11,6 @@ A reference may point to a row that a filter excludes. This is not an error. ``m
 references after the rows have been matched with Infrahub objects.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, replace

@@ -12,8 +12,6 @@ rename. However, such a rename is often impossible, so the row is skipped and th
 The person can approve or reject the substitute.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass

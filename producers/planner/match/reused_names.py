@@ -21,8 +21,6 @@ the new switch for the first time. The value is compared with the last value tha
 object called sw1, even if that value was never written to Infrahub.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any

@@ -5,8 +5,6 @@ as ``"sw1 "``, needs confirmation whichever source it comes from. The keys ``SW1
 only if they come from a different source. NetBox is trusted to distinguish between its own devices.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any

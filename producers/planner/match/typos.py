@@ -10,8 +10,6 @@ Nothing then tells a misspelt site from a new one, so a sync warns for as long a
 warning never changes a plan. Objects that have their own rows were listed on purpose, and are trusted to differ.
 """
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Sequence

@@ -27,8 +27,6 @@ The graph is built from three inputs:
 The functions in this module never modify a graph that is passed to them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple

@@ -26,8 +26,6 @@ A key cannot be set to null. If sw1 and sw2 swap their names, sw1 therefore gets
     3. Rename "sw2-1f3c9e02" to "sw2".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence, Set
 from dataclasses import dataclass, replace
 from typing import NamedTuple

@@ -13,8 +13,6 @@ operation that creates a new object. In a *template dependency*, the ``dependent
 ``prerequisite`` is the change to the template.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace

@@ -11,8 +11,6 @@ Cycles are handled deterministically, by the first of these methods that works:
 3. Report the cycle to the caller.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from graphlib import CycleError, TopologicalSorter

@@ -7,8 +7,6 @@ row for ``lab`` with another description:
 * In a later sync, nobody has made that decision about ``lab``, so its description counts as a manual edit.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 
 from ledger.core.schema import TEMPLATE_FIELD

@@ -24,8 +24,6 @@ A link to an object that the plan deletes stays in the claim too (:func:`_keep_l
 drops that link by itself once the delete is applied.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Sequence, Set
 from copy import copy

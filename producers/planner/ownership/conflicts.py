@@ -13,8 +13,6 @@ A null or blank value never causes a conflict. However, a blank cannot clear a v
 can a blank clear a value that only other sources have supplied in the past.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import replace

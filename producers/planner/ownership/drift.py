@@ -29,8 +29,6 @@ The planner first calls :func:`keep_edits`, which removes the kept fields from t
 write, so ``kept_keys`` handles them in an earlier stage.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from enum import IntEnum, auto

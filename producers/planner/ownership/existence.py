@@ -7,8 +7,6 @@ longer exists. The ledger remembers that, so the plans that follow do not repeat
 A restore of Infrahub can bring sw1 back with the same node id. The next plan then sets ``is_gone`` to False.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 
 from ledger.plan.claims import ClaimChange

@@ -12,8 +12,6 @@ If somebody has deleted sw1 in Infrahub, a reviewer can also choose to leave it 
 sw1, the ports that depend on sw1, and the links to sw1.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Set
 from typing import Any, NamedTuple

@@ -13,8 +13,6 @@ to find their objects and the objects that they link to. The whole plan must the
 2. After the conflicts are decided, :func:`align_fields_with_name` sets the name field to ``old`` as well.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -20,8 +20,6 @@ this source is allowed to move a device from site ``fra`` to site ``ams``, the d
 matter which source put it there.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterable, Set
 
 from ledger.infrahub.nodes import PeerPointer

@@ -8,8 +8,6 @@ The ``mark_`` functions query Infrahub about the objects in a finished plan. The
 plan's coverage report, which has one line per object.
 """
 
-from __future__ import annotations
-
 from bisect import insort
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence

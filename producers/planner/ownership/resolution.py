@@ -10,8 +10,6 @@ If there is only one source, this stage changes almost nothing. ``docs/concepts/
 for users. The writer checks the same rules again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Set
 from dataclasses import dataclass
 

@@ -24,8 +24,6 @@ and the plan *retracts* it: the ledger no longer attributes the serial to the sp
 old blank cell would clear the serial as soon as NetBox stopped supplying it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence, Set
 from functools import cached_property
 

@@ -6,8 +6,6 @@ For an update, the line records the values that Infrahub had at the time of plan
 detect a stale plan, and a revert uses them to undo the update.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace

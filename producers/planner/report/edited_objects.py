@@ -10,8 +10,6 @@ object, and every mapping entry of the object's kind maps the field. Only the pl
 The pass reports these fields, and ``drift`` compares them too.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 
 from ledger.plan.describe import mask_identity

@@ -4,8 +4,6 @@
 Every pass therefore repeats its warning or problem, for as long as the object stays.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence

@@ -7,8 +7,6 @@ Errors in rows come from the ``problems`` module. Blocked deletes and unresolved
 report, which has one line per object.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple

@@ -11,8 +11,6 @@ Adding a new kind of object to the mapping is an exception. For example, startin
 device. So if the new kinds are the only change to the settings, this check applies only to the deletes of those kinds.
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterable, Mapping, Sized
 from typing import Any

@@ -1,7 +1,5 @@
 """Collect every reason why a change must wait for a person: the guards, the earlier stages and the approval rules."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import replace

@@ -15,8 +15,6 @@ An object in its grace period counts towards the half, although the plan has no 
 tenth once its delete is due, so nobody is asked about an export that is repaired in time.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Container, Mapping, Set
 

@@ -12,8 +12,6 @@ name and does not exist in Infrahub. Each line is therefore identified by a *lin
 3. Otherwise, the key is the id of the operation that would create the object.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Find the proposed and the deferred changes that can no longer be delivered as they were approved (ADR 0042)."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 

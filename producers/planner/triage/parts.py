@@ -10,8 +10,6 @@ asks a person to approve the resulting deletes. If a plan cancels or replaces ch
 those changes too.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

@@ -24,8 +24,6 @@ for a decision, and are then applied directly. A sync can make only one request,
 decision are skipped in the meantime.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ A rejected value stays in the update in these cases:
   the object stays. Keeping the whole field here would block the object's delete.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

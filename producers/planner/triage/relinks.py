@@ -13,8 +13,6 @@ If restoring the links would itself need approval, as after Infrahub is restored
 wait anyway. In that case, only the replacement is submitted for approval.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Container, Mapping, Sequence, Set
 

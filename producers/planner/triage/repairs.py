@@ -8,8 +8,6 @@ permanently. The repair therefore records the old serial as the *baseline*, whic
 to find in Infrahub. A later sync can then replace the serial with an ordinary update.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 

@@ -12,8 +12,6 @@ While a write is being skipped, the source may give the object's row a new id. T
 the next sync matches the row to the right object.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace

@@ -8,8 +8,6 @@ Two types of dependency are never added: deleting an unselected object, and rele
 A selected change with such a dependency is skipped. Earlier requests for other objects are left unchanged.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 from dataclasses import replace
 from functools import cached_property

@@ -7,8 +7,6 @@ Most results come from the object's line in the plan's report. If the object is 
 why.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 
 from ledger.core.text import with_close_match

@@ -28,8 +28,6 @@ After Infrahub is replaced or restored from a backup, there is no standing reque
 back in line with the source.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass

@@ -13,8 +13,6 @@ lines too. Because the files contain these lines, the database needs no table of
 need its own writes, API route and permissions.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from producers.planner.model import PlanningContext

@@ -9,8 +9,6 @@ the row. The source is treated as if it still supplied its previous value for th
 therefore neither cleared nor left for another source to replace.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Container, Mapping, Sequence
 from typing import Any

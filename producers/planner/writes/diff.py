@@ -13,8 +13,6 @@ and their links are compared by id rather than by name. Renaming a site therefor
 the site's devices.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Any, NamedTuple

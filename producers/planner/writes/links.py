@@ -11,8 +11,6 @@ removes the address, and Q adds it. Both changes affect the address's ``port`` f
 This module only describes the changes. ``preconditions`` checks them against Infrahub's rules.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass

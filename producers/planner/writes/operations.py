@@ -8,8 +8,6 @@ An operation's *tier* is its level in the execution order. Every operation start
 assigns the final tier.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any
 

@@ -18,8 +18,6 @@ end*, and the address's ``port`` field is the *peer's end*. Port P is called the
 now.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import NamedTuple

@@ -13,8 +13,6 @@ consequences:
 ``template_order`` ensures that the changes to a template are applied before an object is created from it.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -8,8 +8,6 @@ that device B must be updated first.
 As in Infrahub, a null attribute counts as a value, so two nulls collide. Empty relationships never collide.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Collection, Sequence, Set
 from functools import cache, partial

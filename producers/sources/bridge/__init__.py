@@ -8,8 +8,6 @@ Some adapters silently omit rows, so every read is treated as possibly incomplet
 they cannot find a linked object, so a null leaves the field in Infrahub unchanged.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re
@@ -142,7 +140,7 @@ class AdapterSource:
             _log.info("output of the adapter", exception=redact_secrets(output, self._secrets))
         try:
             reply = json.loads(stdout.splitlines()[-1])  # The interpreter's start-up may print lines too.
-        except (IndexError, ValueError):
+        except IndexError, ValueError:
             reply = {"error": f"its process ended with status {process.returncode} and no result"}
         if "error" in reply:
             raise self._build_error(reply["error"], is_import_error=reply.get("is_import_error", False))

@@ -15,8 +15,6 @@ The line below the titles is therefore accepted as the header only with further 
 column names that the mapping reads, or its cells look clearly different from the values below them.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set

@@ -14,8 +14,6 @@ The mapping resolves this ambiguity. If the mapping reads ``serial``, the rows a
 are ports.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence, Set
 from itertools import chain

@@ -9,8 +9,6 @@ low-level sheet parser, because the usual worksheet objects have two problems:
 
 # ruff: noqa: SLF001 - openpyxl keeps the inputs of its sheet parser in private attributes
 
-from __future__ import annotations
-
 import re
 import sys
 import warnings

@@ -4,8 +4,6 @@ Each sheet is a separate endpoint. For example, the sheet ``Devices`` in ``asset
 ``assets/Devices``.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator, Mapping, Sequence, Set
 from functools import cached_property

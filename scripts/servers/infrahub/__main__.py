@@ -9,8 +9,6 @@ run HOME -- COMMAND   run COMMAND with the running server, or with one that last
                       APPLY_LEDGER_TEST_INFRAHUB_ADDRESS, _TOKEN and _HOME
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -1,7 +1,5 @@
 """Command lines, settings and environment of the processes of a local Infrahub."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from dataclasses import dataclass

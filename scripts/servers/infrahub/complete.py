@@ -1,7 +1,5 @@
 """The processes of a complete Infrahub, which also runs background tasks, clones repositories and renders artifacts."""
 
-from __future__ import annotations
-
 import os
 import socket
 from dataclasses import replace

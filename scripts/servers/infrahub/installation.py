@@ -1,7 +1,5 @@
 """Installation of Neo4j with Maven and of Infrahub with uv. It is reused until the pinned versions change."""
 
-from __future__ import annotations
-
 import hashlib
 import os
 import shutil

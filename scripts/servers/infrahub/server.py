@@ -1,7 +1,5 @@
 """Lifecycle of a local Infrahub server. Its state is on disk, so a later command can control it."""
 
-from __future__ import annotations
-
 import contextlib
 import shutil
 import signal

@@ -23,8 +23,6 @@ events, webhooks, tasks and persistence.
 are also available over HTTP under ``/sandbox``.
 """
 
-from __future__ import annotations
-
 from scripts.servers.sandbox.app import Sandbox, create_app
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule, SandboxFaults
 from scripts.servers.sandbox.journal import Journal, JournalEntry

@@ -3,8 +3,6 @@
 It also prints the line that points a terminal at it, with a token of its own. It accepts INFRAHUB_API_TOKEN too.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import secrets

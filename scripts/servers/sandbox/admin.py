@@ -1,7 +1,5 @@
 """Authentication, and the ``/sandbox`` routes that control faults and the journal."""
 
-from __future__ import annotations
-
 import hmac
 from typing import Literal
 

@@ -1,7 +1,5 @@
 """The sandbox as an ASGI application."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Mapping

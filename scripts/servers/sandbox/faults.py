@@ -4,8 +4,6 @@ A rule selects requests, and defines whether they are executed, where they are d
 Rules are tried in the order in which they were added, and the first one that fires handles the request.
 """
 
-from __future__ import annotations
-
 import itertools
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The ``POST /graphql`` and ``POST /graphql/{branch}`` endpoint."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """A record of every mutation that the sandbox received, and whether it was written."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Mapping

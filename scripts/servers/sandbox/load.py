@@ -3,8 +3,6 @@
 `infrahubctl schema load` does the same, but needs an extra that `make sandbox` does not install.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

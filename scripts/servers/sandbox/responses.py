@@ -1,7 +1,5 @@
 """The sandbox's HTTP responses, including faulty ones and dropped connections."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import uuid

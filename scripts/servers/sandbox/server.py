@@ -1,7 +1,5 @@
 """Running a sandbox as an HTTP server."""
 
-from __future__ import annotations
-
 import json
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Credentials, permissions and the REST API."""
 
-from __future__ import annotations
-
 from tests.contract.harness.case import case
 from tests.contract.harness.session import Session, values
 

@@ -1,7 +1,5 @@
 """IP prefixes, addresses and namespaces."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Edge cases of every attribute kind: sent, read back and sent again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Branch isolation, merging, rebasing and unknown branches."""
 
-from __future__ import annotations
-
 from tests.contract.harness.case import case
 from tests.contract.harness.session import Session, peer, values
 

@@ -1,7 +1,5 @@
 """``<Kind>Create``, ids that the client chooses, ``<Kind>Update`` and concurrent writes."""
 
-from __future__ import annotations
-
 from tests.contract.harness.case import Case, case, register
 from tests.contract.harness.objects import create_device, create_port, create_site, create_tag
 from tests.contract.harness.session import Session, peer, values

@@ -1,7 +1,5 @@
 """``<Kind>Delete``, and the filters that find what a delete affects."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.contract.harness.case import case

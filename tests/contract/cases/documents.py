@@ -1,7 +1,5 @@
 """Invalid documents and variables."""
 
-from __future__ import annotations
-
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import create_tag
 from tests.contract.harness.session import Session, peer, values

@@ -1,7 +1,5 @@
 """Generics: constraints and human-friendly ids that span kinds, and reads across them."""
 
-from __future__ import annotations
-
 from tests.contract.harness.case import case
 from tests.contract.harness.objects import create_site
 from tests.contract.harness.session import Session, peer, values

@@ -1,7 +1,5 @@
 """Large values, and when the server closes the connection."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Merges that fail because of conflicts or constraint violations."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """How null, absent and default values are stored by creates and updates."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The content and order of pages, using the reader's own queries."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Iterable
 from typing import Any

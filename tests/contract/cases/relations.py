@@ -1,7 +1,5 @@
 """Relationships: one and many, set, replaced, cleared, by id and by human-friendly id, and what is refused."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

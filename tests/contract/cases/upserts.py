@@ -1,7 +1,5 @@
 """How an upsert finds its target, and the errors if it does not."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.contract.harness.case import Case, Scenario, case, register

@@ -1,7 +1,5 @@
 """Ordinary and edge-case values for every attribute kind."""
 
-from __future__ import annotations
-
 from typing import Any
 
 _BIG = 2**63

@@ -1,7 +1,5 @@
 """All cases: importing this module registers them."""
 
-from __future__ import annotations
-
 import importlib
 import pkgutil
 

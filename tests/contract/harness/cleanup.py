@@ -1,7 +1,5 @@
 """Tracking and removal of the objects and branches that contract cases create."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Comparison of transcripts. ``known_differences`` lists the accepted differences."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The opt-in for writing to the default branch of a real server."""
 
-from __future__ import annotations
-
 import os
 
 from tests.live.infrahub import LiveInfrahub

@@ -1,7 +1,5 @@
 """The complete list of accepted differences between a real server and the sandbox."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 

@@ -1,7 +1,5 @@
 """Normalization of the ids, timestamps, names and orderings that vary between runs."""
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re

@@ -1,7 +1,5 @@
 """Helpers that create the objects a case starts with."""
 
-from __future__ import annotations
-
 from tests.contract.harness.session import Session, peer, values
 
 

@@ -4,8 +4,6 @@
 ``APPLY_LEDGER_TEST_INFRAHUB_ADDRESS``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import secrets

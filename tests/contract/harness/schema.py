@@ -1,7 +1,5 @@
 """The probe kinds that the cases use, and their loading into a real server."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

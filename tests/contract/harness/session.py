@@ -1,7 +1,5 @@
 """The client through which a case sends requests and records their responses."""
 
-from __future__ import annotations
-
 import hashlib
 import http.client
 import json
@@ -57,7 +55,7 @@ class Reply:
         try:
             (payload,) = self.document["data"].values()
             return str(payload["object"]["id"])
-        except (KeyError, TypeError, ValueError, AttributeError):
+        except KeyError, TypeError, ValueError, AttributeError:
             raise CaseBrokenError("no object in the answer") from None
 
     @property
@@ -66,7 +64,7 @@ class Reply:
         try:
             (page,) = self.document["data"].values()
             node: dict[str, Any] = page["edges"][0]["node"]
-        except (KeyError, TypeError, ValueError, IndexError, AttributeError):
+        except KeyError, TypeError, ValueError, IndexError, AttributeError:
             raise CaseBrokenError("no object in the list") from None
         return node
 
@@ -76,7 +74,7 @@ class Reply:
         try:
             (payload,) = self.document["data"].values()
             return payload["ok"] is True and "errors" not in self.document
-        except (KeyError, TypeError, ValueError, AttributeError):
+        except KeyError, TypeError, ValueError, AttributeError:
             return False
 
 
@@ -216,7 +214,7 @@ class Session:
                     connection.request("POST", f"/graphql/{branch or self.target.branch}", body, headers)
                     response = connection.getresponse()
                     response.read()
-                except (OSError, http.client.HTTPException):
+                except OSError, http.client.HTTPException:
                     results.append("no answer")
                 else:
                     results.append({"status": response.status, "connection": response.getheader("connection")})

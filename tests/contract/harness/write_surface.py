@@ -1,7 +1,5 @@
 """Helpers for applying operations on probe kinds through the write surface."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

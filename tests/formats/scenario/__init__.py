@@ -3,8 +3,6 @@
 To cover a new kind or key, write a step in one of this package's modules, and call it in :func:`play_scenario`.
 """
 
-from __future__ import annotations
-
 import asyncio
 import shutil
 from pathlib import Path

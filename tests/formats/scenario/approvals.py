@@ -1,7 +1,5 @@
 """The steps of the scenario in which an approver decides. The first one makes deletes need approval."""
 
-from __future__ import annotations
-
 from ledger.core.exit_codes import ExitCode
 from tests.formats.scenario.lab import DESTINATION, PORT_ENTRY, find_waiting_run, sync_switches, write_source
 from tests.support.harness.cli import CommandLine

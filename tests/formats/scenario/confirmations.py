@@ -1,7 +1,5 @@
 """The steps of the scenario about manual edits and safety checks. No approval rule may apply yet."""
 
-from __future__ import annotations
-
 from ledger.core.exit_codes import ExitCode
 from tests.formats.scenario.lab import DESTINATION, find_node_id, find_waiting_run, sync_switches, write_tags
 from tests.support.harness.cli import CommandLine

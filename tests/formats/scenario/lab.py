@@ -1,7 +1,5 @@
 """The schema of the scenario, and the sources that several of its steps use."""
 
-from __future__ import annotations
-
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.cli import CONFIGURATION, CommandLine
 from tests.support.plans.planning import entry, mapped, write_config

@@ -1,7 +1,5 @@
 """The steps of the scenario that concern the installation: freezes, schedules, notifications and faults."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

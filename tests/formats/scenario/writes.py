@@ -1,7 +1,5 @@
 """The steps of the scenario that apply, interrupt, propose and revert plans."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

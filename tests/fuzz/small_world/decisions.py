@@ -3,8 +3,6 @@
 The answers come from the variant's settings and from the history's own record, never from the causes of the holds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Set
 
 from tests.fuzz.small_world.invariants import Invariant, ViolationError, join_names, list_deleted

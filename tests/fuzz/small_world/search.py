@@ -15,8 +15,6 @@ Two states count as one if they agree in the sheets, Infrahub, the status, the r
 that are due. The ledger's claims are not compared. Manual edits and second sources are left to the random histories.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import gc

@@ -17,8 +17,6 @@
 ``repatch`` and ``label`` also enter the switches and the ports at both ends, if their rows are missing.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """The settings under which the search runs. Every variant gets every check."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Literal
 

@@ -3,8 +3,6 @@
 The scenario needs an empty, complete server, so ``make live`` does not collect it. Run ``scripts/live.sh complete``.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

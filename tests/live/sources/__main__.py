@@ -1,7 +1,5 @@
 """Run ``init`` and ``sync`` from real sources, and read the result back: ``scripts/live.sh sources``."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import sys

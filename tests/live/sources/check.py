@@ -1,7 +1,5 @@
 """The steps of a new user, from ``init`` to the next day's sync, and what must hold after each."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

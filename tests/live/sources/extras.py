@@ -1,7 +1,5 @@
 """What real installations have and the demo inventory lacks: tenants, custom fields, circuits, cables, VMs and VRFs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.live.sources.server import Row, SourceServer

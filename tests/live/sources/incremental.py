@@ -1,7 +1,5 @@
 """Check that incremental plans from a real source equal full ones after random edits. The destination is a sandbox."""
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import random

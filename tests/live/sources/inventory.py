@@ -1,7 +1,5 @@
 """The demo inventory, loaded and edited through the REST API of NetBox or Nautobot."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Ordinary edits to NetBox's complete demo data, each of which is the first of its sort."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

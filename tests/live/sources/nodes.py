@@ -1,7 +1,5 @@
 """The nodes of an Infrahub as plain GraphQL returns them, and the source rows that the ledger names for them."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections.abc import Callable, Mapping

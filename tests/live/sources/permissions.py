@@ -1,7 +1,5 @@
 """Read-only users of a real NetBox, and a check that an incremental read follows their constraints."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

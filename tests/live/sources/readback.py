@@ -13,8 +13,6 @@ Each name arrives within a qualified one. "trunk" is the dropdown's own word for
 with another. The mode of eth2 is *missing*, the MTU of eth1 is *added* by a default, and that of eth2 is *wrong*.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence
@@ -284,7 +282,7 @@ def _agrees(record: Record, column: str, shown: Any) -> bool:
         return _is_same_quantity(value, record.columns.get(f"{column}_unit"), shown)
     if isinstance(value, list):
         items = shown if isinstance(shown, list) else [shown]
-        return len(items) == len(value) and all(map(_is_same_word, value, items))
+        return len(items) == len(value) and all(map(_is_same_word, value, items, strict=True))
     if column in _NAME_COLUMNS and isinstance(shown, str):
         return re.search(rf"(?<![^\s/(]){re.escape(value)}(?![^\s/)])", shown) is not None
     is_choice = isinstance(value, dict) or column in ("color", "type", "term_side", "mac_address")
@@ -294,7 +292,7 @@ def _agrees(record: Record, column: str, shown: Any) -> bool:
 def _is_same_quantity(value: float, unit: Row | None, shown: Any) -> bool:
     try:
         number = float(shown)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return False
     for sizes in _UNITS:
         if unit and unit["value"] in sizes:

@@ -1,7 +1,5 @@
 """Recording of a server's inventory, for the tests of ``init`` that need no server."""
 
-from __future__ import annotations
-
 import json
 import lzma
 from pathlib import Path

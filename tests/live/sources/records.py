@@ -1,7 +1,5 @@
 """The inventory of a NetBox or Nautobot as the read-back counts it. Nothing here uses the product's catalog."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass

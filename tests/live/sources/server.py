@@ -1,7 +1,5 @@
 """A disposable NetBox or Nautobot, and a client for it that shares no code with the sources under test."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """An in-memory source, which like a plug-in can yield values that JSON cannot represent."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any

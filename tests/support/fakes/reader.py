@@ -1,7 +1,5 @@
 """An in-memory destination that can be read, and changed by applying operations."""
 
-from __future__ import annotations
-
 import copy
 import json
 import uuid

@@ -1,7 +1,5 @@
 """An in-memory destination with scripted responses and a journal of requests."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager

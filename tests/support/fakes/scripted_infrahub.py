@@ -1,7 +1,5 @@
 """A fake httpx transport that records requests and returns scripted Infrahub responses."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import deque

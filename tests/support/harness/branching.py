@@ -1,7 +1,5 @@
 """A team that syncs tags into branches, and a scenario that runs against both the sandbox and a real Infrahub."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass

@@ -3,8 +3,6 @@
 Commands run in the test process. Use :meth:`CommandLine.start` only to test signals or concurrent processes.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io
@@ -108,7 +106,7 @@ def _hide_running_loop() -> Iterator[None]:
     loop = asyncio._get_running_loop()
     task = None if loop is None else asyncio.current_task()
     if task is not None:
-        # From Python 3.14 on, the current task belongs to the thread. It would keep the command's tasks from starting.
+        # The current task belongs to the thread. It would keep the command's tasks from starting.
         asyncio._leave_task(task.get_loop(), task)
     asyncio._set_running_loop(None)
     try:

@@ -1,7 +1,5 @@
 """The lab on a default branch, with the means to propose plans and to act as a person in Infrahub."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """Documents on a small schema, with the real parser, planner and writer."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Edits by hand of every sort, and the comparison of incremental and full plans. Runs on sandbox and real server."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager

@@ -1,7 +1,5 @@
 """Several sources on a small schema, with the real planner, writer and ownership projection."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path

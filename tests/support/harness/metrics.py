@@ -1,7 +1,5 @@
 """Reads the metrics of an installation, and compares them with its other views."""
 
-from __future__ import annotations
-
 import httpx
 from prometheus_client.parser import text_string_to_metric_families
 

@@ -1,7 +1,5 @@
 """A source of whole devices with ports, cables and addresses, and the fixtures ``cli`` and ``net`` for it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The real planner, client and writer, with a sandbox and the shared ledger."""
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, asynccontextmanager

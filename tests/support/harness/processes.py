@@ -1,7 +1,5 @@
 """Child processes that fault tests can kill, freeze and thaw."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os
@@ -109,7 +107,7 @@ class RealProcess:
     def _state(self) -> str:
         try:
             status = Path(f"/proc/{self._pid}/stat").read_text(encoding="ascii", errors="replace")
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return ""  # The process has exited.
         return status.rpartition(")")[2].split()[0]
 

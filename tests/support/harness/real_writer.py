@@ -1,7 +1,5 @@
 """A writer with a real ledger and either a sandbox or a real Infrahub."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from datetime import datetime

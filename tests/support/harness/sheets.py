@@ -1,7 +1,5 @@
 """CSV files of devices, ports and addresses without row ids, and the fixtures ``cli`` and ``sheets`` for them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Random edits in a NetBox or Nautobot, real or fake, and plans that must not depend on how it was read."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable
 from random import Random

@@ -1,7 +1,5 @@
 """A complete sync from source rows to a sandbox, through a real ledger."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any

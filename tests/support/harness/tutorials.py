@@ -1,7 +1,5 @@
 """Read the transcripts of a tutorial, and compare them with what the commands print."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

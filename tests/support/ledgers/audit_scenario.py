@@ -8,8 +8,6 @@ Runs, in order:
     run-delete   netbox    ada   records the delete of green
 """
 
-from __future__ import annotations
-
 import hashlib
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Returning a ledger to an earlier state under its open connections, as a failover behind a pooler does."""
 
-from __future__ import annotations
-
 import io
 from dataclasses import dataclass
 

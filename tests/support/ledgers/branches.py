@@ -1,7 +1,5 @@
 """The events with which a branch begins and ends, recorded without an Infrahub."""
 
-from __future__ import annotations
-
 from ledger.events.bodies.branches import BranchClosed, BranchOpened
 from tests.support.ledgers.recorded_runs import Recorder
 

@@ -1,7 +1,5 @@
 """Letting days pass for a grace period. PostgreSQL's clock cannot be set, so the times that it gives are shifted."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 
 import pytest

@@ -1,7 +1,5 @@
 """An in-memory event log, for tests of the chain and the folds."""
 
-from __future__ import annotations
-
 import uuid
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """The change feed of a ledger, without Kafka."""
 
-from __future__ import annotations
-
 from ledger.app.context import Context
 from ledger.app.lookup import select_binding
 from ledger.audit.feed import OperationMessage, iter_feed

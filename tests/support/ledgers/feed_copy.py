@@ -1,7 +1,5 @@
 """A copy of a destination, built from the change feed by the example consumer."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

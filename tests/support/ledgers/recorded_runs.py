@@ -1,7 +1,5 @@
 """Record runs in a real database through the store, without a destination."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import asynccontextmanager

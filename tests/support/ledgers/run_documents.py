@@ -1,7 +1,5 @@
 """Builds runs for tests that need no ledger."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import Any

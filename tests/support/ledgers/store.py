@@ -1,7 +1,5 @@
 """Builders and direct database access for tests of the store."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 from collections.abc import AsyncIterator, Callable

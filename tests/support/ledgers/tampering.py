@@ -1,7 +1,5 @@
 """Edit a ledger as the superuser."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from tests.support.ledgers.store import connection_to

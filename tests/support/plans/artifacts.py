@@ -1,7 +1,5 @@
 """Builders of valid and invalid plan artifacts."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime

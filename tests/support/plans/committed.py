@@ -1,7 +1,5 @@
 """Saved plans and their commits, for tests of the writer."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path

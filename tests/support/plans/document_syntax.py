@@ -1,7 +1,5 @@
 """A schema with every kind of field that documents treat differently, and helpers that parse against it."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

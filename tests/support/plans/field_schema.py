@@ -1,7 +1,5 @@
 """The sandbox schema, extended with kinds for edge cases of keys, cycles, numbers, dates and secrets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from tests.support.plans.sandbox_schema import attribute, kind, relationship, sandbox_schema

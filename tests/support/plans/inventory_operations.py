@@ -1,7 +1,5 @@
 """Operations on the real schema: manufacturers, device types and interface templates."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.plan.model import PlannedOperation

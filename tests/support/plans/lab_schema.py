@@ -1,7 +1,5 @@
 """A small Infrahub schema document with one kind for each way in which a kind can be keyed."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, parse_schema

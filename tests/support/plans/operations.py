@@ -1,7 +1,5 @@
 """Builders of planned operations with correct ids."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from ledger.plan.canonical import canonical_operation_id

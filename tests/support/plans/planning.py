@@ -1,7 +1,5 @@
 """Helpers for planning against an in-memory destination."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import fields, replace

@@ -1,7 +1,5 @@
 """A sample plan and a renderer for review tests."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from typing import Any

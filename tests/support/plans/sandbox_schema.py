@@ -1,7 +1,5 @@
 """A small schema document for the sandbox, in the format of ``GET /api/schema``."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

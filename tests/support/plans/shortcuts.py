@@ -1,7 +1,5 @@
 """The check of a shortcut against the plan that it has saved the pass from making."""
 
-from __future__ import annotations
-
 import copy
 from collections import Counter
 from dataclasses import replace

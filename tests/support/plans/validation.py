@@ -1,7 +1,5 @@
 """Builders of operations, schemas and saved plans for validation and review tests."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from pathlib import Path

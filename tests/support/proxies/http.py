@@ -4,8 +4,6 @@ Tests queue faults separately for mutations and reads. Because a test chooses th
 received a request even when the client cannot.
 """
 
-from __future__ import annotations
-
 import asyncio
 import ssl
 from collections import deque
@@ -106,7 +104,7 @@ class HttpProxy:
                     request, self._pop_fault(request, is_write=is_write), writer, is_write=is_write
                 ):
                     return
-        except (ConnectionError, asyncio.IncompleteReadError):
+        except ConnectionError, asyncio.IncompleteReadError:
             pass  # The client or the server disconnected.
         finally:
             writer.close()

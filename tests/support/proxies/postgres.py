@@ -3,8 +3,6 @@
 A response is dropped only after ReadyForQuery, so the server has always committed by then.
 """
 
-from __future__ import annotations
-
 import asyncio
 import tempfile
 from collections.abc import AsyncIterator

@@ -1,7 +1,5 @@
 """A private certificate authority, and a front end that puts a plain server behind mutual TLS."""
 
-from __future__ import annotations
-
 import ipaddress
 import select
 import socket

@@ -4,8 +4,6 @@ Instead of switching backends, it resets the session's locks, settings and optio
 transaction.
 """
 
-from __future__ import annotations
-
 import asyncio
 import struct
 import tempfile

@@ -3,8 +3,6 @@
 A provider is addressed as ``localhost``. To a browser, that is another site than a dashboard at 127.0.0.1.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """A mail server that keeps what it receives."""
 
-from __future__ import annotations
-
 import email
 from collections import defaultdict
 from email.utils import parseaddr

@@ -1,7 +1,5 @@
 """PostgreSQL clusters for tests. They run without fsync, and in memory if possible, unless they are durable."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os

@@ -1,7 +1,5 @@
 """A scripted TCP server that can respond, respond partially, hang or disconnect."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -46,7 +44,7 @@ async def raw_server() -> AsyncIterator[RawServer]:
             while not writer.is_closing():
                 await state.read_request(reader)
                 await state.behaviours.popleft()(reader, writer)
-        except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+        except asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError:
             pass  # The client disconnected or the test ended.
         finally:
             writer.close()

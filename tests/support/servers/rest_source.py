@@ -1,7 +1,5 @@
 """An HTTP server that pages through recorded rows as NetBox and Nautobot do."""
 
-from __future__ import annotations
-
 import json
 import lzma
 import ssl

@@ -1,7 +1,5 @@
 """A sandbox in a background thread, and helpers to connect to it and to compare its content."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import socket

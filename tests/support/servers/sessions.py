@@ -9,21 +9,18 @@ A connection belongs to one event loop, and each test has its own. These session
 Other DSNs are not affected, so the tests of the store, of proxies and of child processes open real connections.
 """
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 from unittest import mock
 
 from ledger.database import connections
 from ledger.database.connections import PooledSession, open_connection
 from ledger.store import append
 
-T = TypeVar("T")
 _MAX_IDLE = 2
 """The number of sessions to keep for one DSN and one set of options."""
 
@@ -74,7 +71,7 @@ def _close(sessions: list[Any]) -> None:
         asyncio.run_coroutine_threadsafe(session.close(), _loop).result()
 
 
-async def _open(opener: Callable[..., Awaitable[T]], dsn: str, options: dict[str, Any]) -> T:
+async def _open[T](opener: Callable[..., Awaitable[T]], dsn: str, options: dict[str, Any]) -> T:
     session = await opener(dsn, **options)
     _opened.append(session)
     return session
@@ -114,7 +111,7 @@ class _BorrowedPool(PooledSession):
         self._give_back = partial(_give_back, pool, dsn, options)
         self._is_closed = False
 
-    async def run(self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
+    async def run[T](self, func: Callable[[Any], Awaitable[T]], *, action: str) -> T:
         assert not self._is_closed, "The ledger was used after it had been closed."
         return await _run_in_background(self._borrowed.run(func, action=action))
 
@@ -171,5 +168,5 @@ async def _give_back(session: Any, dsn: str, options: dict[str, Any]) -> None:
     await _run_in_background(session.close())
 
 
-async def _run_in_background(work: Coroutine[Any, Any, T]) -> T:
+async def _run_in_background[T](work: Coroutine[Any, Any, T]) -> T:
     return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, _loop))

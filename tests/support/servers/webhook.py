@@ -1,7 +1,5 @@
 """A receiver for Apprise's JSON notifications."""
 
-from __future__ import annotations
-
 import json
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from queue import Queue

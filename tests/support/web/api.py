@@ -1,7 +1,5 @@
 """Serves the HTTP API on a test database, in-process or on a real port."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 from collections.abc import AsyncIterator, Mapping

@@ -1,7 +1,5 @@
 """An HTTP client that uses the dashboard like a browser."""
 
-from __future__ import annotations
-
 import html
 import re
 from collections.abc import AsyncIterator, Mapping

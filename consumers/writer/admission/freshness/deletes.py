@@ -12,8 +12,6 @@ work out what a delete would remove and unlink. It may first drop some of these 
 operations. The check compares ``graph.objects`` with the reviewed objects, and never modifies ``graph.objects``.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from consumers.writer.admission.freshness.findings import report_missing, report_stale

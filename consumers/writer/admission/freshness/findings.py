@@ -1,7 +1,5 @@
 """Build the error reports for objects that have changed or disappeared since planning."""
 
-from __future__ import annotations
-
 from ledger.core.errors import Finding
 from ledger.core.labelled_passwords import mask_passwords
 from ledger.plan.describe import SENSITIVE

@@ -8,8 +8,6 @@ A source can be restricted to certain kinds of objects (its *scope*). Before eac
 batch would not change a link to an object outside that scope. This check runs even if freshness checks are turned off.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -4,8 +4,6 @@ A write addresses a node by its id, but a reviewer sees the node's name. A hand-
 device ``lab-1`` while using the id of ``core-1``. A request for approval therefore warns about such objects.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from typing import Any, NamedTuple

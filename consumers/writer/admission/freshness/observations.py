@@ -5,8 +5,6 @@ considered. For example, if a plan changes an interface's MTU from 1500 to 9000,
 are ``{"mtu": 1500}``.
 """
 
-from __future__ import annotations
-
 from collections.abc import KeysView
 from typing import Any
 

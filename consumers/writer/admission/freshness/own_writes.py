@@ -5,8 +5,6 @@ writer checks whether the list has changed since planning. That check must not m
 edit.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -12,8 +12,6 @@ A delete can wait for days. If the site ``ams`` is renamed meanwhile, the plan s
 is not a mismatch, provided that the ledger has recorded ``ams`` as a name of the very site that the devices link to.
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 from collections import defaultdict

@@ -9,8 +9,6 @@ A create is sent as an upsert, so it would overwrite an existing node with the s
 field that the create writes must be empty or already have the desired value.
 """
 
-from __future__ import annotations
-
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ A pass replaces a stale plan by itself, so the event of that refusal does not te
 run is reported only if the status of its sync shows that the pass has given up.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ A notification may name objects, columns and error codes. It never quotes field 
 could contain secrets.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Queue the notifications for one receiver, such as a chat channel, and send them with the Apprise library."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from collections.abc import Callable

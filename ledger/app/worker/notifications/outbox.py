@@ -4,8 +4,6 @@ The outbox contains the unsent messages. It also records the incidents that were
 reported again.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Collection

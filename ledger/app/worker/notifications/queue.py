@@ -9,8 +9,6 @@ down. Only a later message can tell the two apart:
     09:00:42  A gets one more attempt, because an outage may have ended just before B. If it fails, it is given up.
 """
 
-from __future__ import annotations
-
 from itertools import takewhile
 
 from ledger.app.worker.notifications.outbox import Delivery, Notification, Outbox

@@ -4,8 +4,6 @@ Apprise reports a failure if any one mail address is refused, just as it does in
 a mail of its own. Any other receiver counts as a single recipient.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 from dataclasses import dataclass

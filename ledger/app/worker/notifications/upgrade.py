@@ -4,8 +4,6 @@ Those versions used fragments of message text to remember which incidents they h
 must match the text that 0.8.0 stored. Do not update them when the wording of notifications changes.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 from datetime import datetime

@@ -1,7 +1,5 @@
 """GraphQL types and resolvers for branches."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

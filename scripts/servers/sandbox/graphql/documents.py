@@ -1,7 +1,5 @@
 """Parsing, validation and compilation of GraphQL documents."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Execution of GraphQL requests. graphql-core parses and validates them, and ``projection`` builds the results."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any

@@ -1,7 +1,5 @@
 """Filtering, sorting and pagination for list queries."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The view permissions that a query needs. Counts and ids need none."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from graphql import SelectionSetNode

@@ -4,8 +4,6 @@ Each selection is compiled once per concrete kind into (key, getter) pairs. A ge
 :class:`ReadContext`.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field

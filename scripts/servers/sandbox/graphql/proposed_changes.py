@@ -1,7 +1,5 @@
 """GraphQL types and resolvers for Proposed Changes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -4,8 +4,6 @@ Type and field names match Infrahub 1.11, so that both accept the same documents
 have no resolvers, because ``execution`` runs the documents.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cache
 

@@ -4,8 +4,6 @@ graphql-core takes about 10 µs to execute a field, which is too slow for large 
 validation, and compiles the selected fields into plain functions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 

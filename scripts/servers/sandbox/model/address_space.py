@@ -5,8 +5,6 @@ create, an update or the deletion of a prefix, but not after an upsert of an exi
 namespace uses the default namespace, even if the object is in another one.
 """
 
-from __future__ import annotations
-
 import ipaddress
 from collections.abc import Iterator, Mapping
 from functools import lru_cache

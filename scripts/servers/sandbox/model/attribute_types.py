@@ -1,7 +1,5 @@
 """Infrahub's custom GraphQL scalars and attribute types."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 
@@ -37,7 +35,7 @@ def _coerce_int(value: Any) -> Any:
         pass
     try:
         return int(float(value))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return Undefined
 
 

@@ -1,7 +1,5 @@
 """The objects of a branch, with their edges and indexes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass

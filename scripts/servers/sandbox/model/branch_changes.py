@@ -3,8 +3,6 @@
 Changes are detected from the timestamps of attributes and edges. ``merge_checks`` looks for conflicts beforehand.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from scripts.servers.sandbox.model.branch import BranchStore

@@ -3,8 +3,6 @@
 They do not derive from ``ApplyLedgerError``, because clients see them only as HTTP responses.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field

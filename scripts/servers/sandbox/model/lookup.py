@@ -1,7 +1,5 @@
 """Lookup of the object that a mutation targets."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -5,8 +5,6 @@ regex match can all be written, but block a merge. Every object of a changed kin
 the default branch blocks all merges that touch its kind.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from typing import Any

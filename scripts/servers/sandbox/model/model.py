@@ -4,8 +4,6 @@ Edges are stored by *slot*: the relationship's identifier plus its direction fro
 edge in the reverse slot, so ``rack.site`` and ``site.racks`` are two views of one edge.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

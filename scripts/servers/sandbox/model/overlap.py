@@ -5,8 +5,6 @@ values. Two concurrent updates can therefore add the same edge, and two creates 
 held ``amid-write`` reproduces this by acting on a snapshot.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any

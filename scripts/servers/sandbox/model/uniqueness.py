@@ -4,8 +4,6 @@ Inherited constraints are checked before the kind's own. A constraint counts as 
 or generic that declares it has that id. If a generic declares it without one, a repeated upsert fails.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from scripts.servers.sandbox.model.branch import BranchStore, build_unique_key

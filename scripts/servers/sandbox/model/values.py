@@ -4,8 +4,6 @@ This follows the observed behavior of a real server. It deliberately shares no c
 that a mistake there shows up as a difference.
 """
 
-from __future__ import annotations
-
 import ipaddress
 import json
 import re
@@ -186,7 +184,7 @@ def _normalize_address(value: str) -> str:
 
 
 def _format_ipv6(number: int) -> str:
-    """Format an IPv6 address. Unlike Python 3.13, Infrahub writes mapped IPv4 addresses in hexadecimal."""
+    """Format an IPv6 address. Unlike Python, Infrahub writes mapped IPv4 addresses in hexadecimal."""
     if number >> 32 == 0xFFFF:
         return f"::ffff:{number >> 16 & 0xFFFF:x}:{number & 0xFFFF:x}"
     return str(ipaddress.IPv6Address(number))
@@ -206,7 +204,7 @@ def _validate_datetime(value: str) -> str:
         if "W" in value or (value.isdigit() and len(value) != len("20260101")):
             raise ValueError(value)  # Python accepts week dates and some numbers that Infrahub refuses.
         if re.match(r"\d{4}-?\d\d-?\d\d.24", value):
-            raise ValueError(value)  # From 3.14 on, it also accepts the hour 24.
+            raise ValueError(value)  # It also accepts the hour 24.
         datetime.fromisoformat(re.sub(r"\[[^\[\]]+\]$", "", value.upper()))
     return value
 

@@ -1,7 +1,5 @@
 """Validation of a mutation's attribute input, before anything is changed."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

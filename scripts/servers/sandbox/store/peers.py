@@ -1,7 +1,5 @@
 """Resolution and validation of a mutation's relationship input."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any
 

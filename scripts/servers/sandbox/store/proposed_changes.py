@@ -1,7 +1,5 @@
 """The sandbox's Proposed Changes. They have no checks, reviews or comments."""
 
-from __future__ import annotations
-
 import threading
 from dataclasses import dataclass
 from typing import Protocol

@@ -1,7 +1,5 @@
 """Cascading deletion of objects."""
 
-from __future__ import annotations
-
 from scripts.servers.sandbox.model.address_space import is_prefix, reparent_children
 from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.errors import InvalidFieldsError

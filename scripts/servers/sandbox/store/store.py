@@ -1,7 +1,5 @@
 """The sandbox's store: branches, id generation and clock."""
 
-from __future__ import annotations
-
 import hashlib
 import re
 import threading

@@ -1,7 +1,5 @@
 """What a new object gets from its template. Components and resource pools are not simulated."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -3,8 +3,6 @@
 Each mutation is atomic: its whole input is validated before the branch changes.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections import Counter
 from collections.abc import Mapping
