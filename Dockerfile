@@ -1,10 +1,10 @@
 # Runs apply-ledger as an unprivileged user. See docker-compose.yml and docs/how-to/deployment.md.
-FROM python:3.13-slim AS packages
+FROM python:3.14-slim AS packages
 COPY requirements.lock /
 # Packages are checked against the lock file's hashes. The next stage installs only these.
 RUN pip download --quiet --require-hashes --requirement /requirements.lock --dest /packages
 
-FROM python:3.13-slim
+FROM python:3.14-slim
 WORKDIR /src
 COPY pyproject.toml LICENSE ./
 COPY ledger ledger

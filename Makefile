@@ -130,7 +130,7 @@ lock: ## update the lock files (needs uv); they leave out the extra ctl, which w
 	$(LOCK) --python-version $(PINNED) pyproject.toml --extra notifications --extra otlp --group build --group sandbox --group dev --output-file requirements-dev.lock
 	cp requirements-dev.lock requirements.lock # uv keeps the versions that it finds, so both files agree.
 	$(LOCK) --python-version $(PINNED) pyproject.toml --extra notifications --group build --group sandbox --output-file requirements.lock
-	$(LOCK) --python-version 3.12 benchmarks/live/requirements.in --output-file benchmarks/live/requirements.txt
+	$(LOCK) --python-version 3.12 benchmarks/live/requirements.in --output-file benchmarks/live/requirements.txt # infrahub-sync needs an older Python.
 
 clean: ## remove the virtual environment, state and caches
 	rm -rf .venv .state .coverage .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache

@@ -37,10 +37,19 @@ install_source() {
 }
 
 # Each program of a comparison has an environment of its own, with only its own dependencies.
+# Usage: create_environment FOLDER LOCK_FILE PYTHON
 create_environment() {
     [ -d "$1" ] && return
-    "$python" -m venv "$1"
+    "$3" -m venv "$1"
     "$1/bin/python" -m pip install --quiet --require-hashes --requirement "$2"
+}
+
+# infrahub-sync does not support our Python, so it gets that of Infrahub's server.
+install_infrahub_sync() {
+    local interpreter
+    bash scripts/require.sh infrahub
+    interpreter=$("$python" -m scripts.servers.infrahub.installation)
+    create_environment .state/infrahub-sync benchmarks/live/requirements.txt "$interpreter"
 }
 
 action=${1:-}
@@ -52,7 +61,7 @@ test)
         echo "tests/contract writes to the default branch, and is left out. APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes runs it."
         arguments+=(--ignore tests/contract)
     fi
-    create_environment .state/infrahub-sync benchmarks/live/requirements.txt
+    install_infrahub_sync
     with_server "$python" -m pytest "${arguments[@]}" "$@"
     ;;
 complete)
@@ -69,8 +78,8 @@ sources)
     with_server "$python" -m tests.live.sources --home .state/sources "$@"
     ;;
 bench)
-    create_environment .state/infrahub-sync benchmarks/live/requirements.txt
-    create_environment .state/apply-ledger requirements.lock
+    install_infrahub_sync
+    create_environment .state/apply-ledger requirements.lock "$python"
     .state/apply-ledger/bin/python -m pip install --quiet --no-deps --no-build-isolation --editable .
     install_source netbox
     with_server "$python" -m benchmarks.live "$@"

@@ -16,7 +16,7 @@ jobs:
       matrix:
         stage: [lint, quick, slow-1, slow-2, demos]
     # Debian 12 packages PostgreSQL 15, the oldest supported version, and a Chromium that is not a snap.
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4

@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.13", "3.14"]
+        python: ["3.14", "3.15"]
     container: python:${{ matrix.python }}-bookworm
     timeout-minutes: 150
     steps:
@@ -32,7 +32,7 @@ jobs:
 
   parallel-plans:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
@@ -99,7 +99,7 @@ jobs:
 
   coverage:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 330
     steps:
       - uses: actions/checkout@v4
@@ -107,7 +107,7 @@ jobs:
 
   mutants:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -115,7 +115,7 @@ jobs:
 
   fuzz:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
@@ -124,7 +124,7 @@ jobs:
 
   months:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
@@ -136,7 +136,7 @@ jobs:
 
   benchmarks-and-examples:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 210
     steps:
       - uses: actions/checkout@v4
@@ -144,8 +144,9 @@ jobs:
 
   live:
     runs-on: ubuntu-latest
-    container: python:3.12-bookworm
+    container: python:3.14-bookworm
     timeout-minutes: 150
     steps:
       - uses: actions/checkout@v4
+      - run: pip install uv # It fetches the older Python that Infrahub's server needs.
       - run: make live

@@ -1,6 +1,6 @@
 # One host with its interfaces and file systems, from node_exporter, through infrahub-sync's Prometheus adapter.
 #
-#   python3 -m venv /opt/adapters && /opt/adapters/bin/pip install infrahub-sync==2.0.1 prometheus-client requests
+#   python3.13 -m venv /opt/adapters && /opt/adapters/bin/pip install infrahub-sync==2.0.1 prometheus-client requests
 #   ADAPTER_PYTHON=/opt/adapters/bin/python apply-ledger sync --config-file config.yml
 #
 # The adapter evaluates the entries. Its lookup(METRIC, KEY, VALUE) joins another metric. KEY must be a path such as

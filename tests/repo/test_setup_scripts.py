@@ -1,7 +1,5 @@
 """The scripts that prepare a machine, run with stand-ins for its programs."""
 
-from __future__ import annotations
-
 import shutil
 import subprocess
 from pathlib import Path
@@ -25,6 +23,7 @@ class Machine:
         (folder / "scripts").mkdir()
         for script in ROOT.glob("scripts/*.sh"):
             shutil.copy(script, folder / "scripts")
+        shutil.copy(ROOT / ".python-version", folder)
         self.add("id", "echo 1000")
 
     def add(self, name: str, script: str = "") -> None:
@@ -61,9 +60,8 @@ def machine(tmp_path: Path) -> Machine:
     ("pythons", "chosen"),
     [
         ({"python3": 14}, 14),
-        ({"python3": 11, "python3.14": 14}, 11),
-        ({"python3": 10, "python3.14": 14}, 14),
-        ({"python3": 15, "python3.12": 12}, 12),
+        ({"python3": 13, "python3.14": 14}, 14),
+        ({"python3": 15, "python3.14": 14}, 14),
     ],
 )
 def test_declared_python_is_preferred(machine: Machine, pythons: dict[str, int], chosen: int) -> None:
@@ -79,18 +77,18 @@ def test_declared_python_is_preferred(machine: Machine, pythons: dict[str, int],
 @pytest.mark.parametrize(
     ("minor", "build_flags", "venv_status", "variables", "chosen"),
     [
-        pytest.param(11, "'--enable-optimizations'", 0, "", "python3.11", id="optimised"),
-        pytest.param(11, "'--prefix=/usr'", 0, "", "python3.11", id="of the distribution"),
-        pytest.param(11, "'--prefix=/usr/local'", 0, "", "python3", id="not optimised"),
-        pytest.param(12, "'--enable-optimizations'", 0, "", "python3", id="another version"),
-        pytest.param(11, "'--enable-optimizations'", 1, "", "python3", id="venv fails"),
-        pytest.param(11, "'--enable-optimizations'", 0, "PYTHON=python3", "python3", id="another is named"),
+        pytest.param(14, "'--enable-optimizations'", 0, "", "python3.14", id="optimised"),
+        pytest.param(14, "'--prefix=/usr'", 0, "", "python3.14", id="of the distribution"),
+        pytest.param(14, "'--prefix=/usr/local'", 0, "", "python3", id="not optimised"),
+        pytest.param(15, "'--enable-optimizations'", 0, "", "python3", id="another version"),
+        pytest.param(14, "'--enable-optimizations'", 1, "", "python3", id="venv fails"),
+        pytest.param(14, "'--enable-optimizations'", 0, "PYTHON=python3", "python3", id="another is named"),
     ],
 )
 def test_optimised_build_of_the_same_version_is_preferred(
     machine: Machine, minor: int, build_flags: str, venv_status: int, variables: str, chosen: str
 ) -> None:
-    machine.add_python("python3", 11)
+    machine.add_python("python3", 14)
     machine.add_python(f"python3.{minor}", minor, build_flags, venv_status=venv_status)
 
     result = machine.run(f"{variables} bash scripts/create_venv.sh .venv && .venv/bin/python --name")
@@ -112,20 +110,28 @@ def test_newer_python_is_used_with_one_notice(machine: Machine, name: str) -> No
 
 def test_named_python_that_is_too_old_is_refused(machine: Machine) -> None:
     machine.add_python("python3", 14)
-    machine.add_python("old", 10)
+    machine.add_python("old", 13)
 
     result = machine.run(f"PYTHON=old {CREATE_VENV}")
 
     assert result.returncode == 1
-    assert "No Python 3.11 or later" in result.stderr
+    assert "No Python 3.14 or later" in result.stderr
 
 
 def test_environment_keeps_its_python(machine: Machine) -> None:
-    machine.add_python("python3.13", 13)
+    machine.add_python("python3.15", 15)
     machine.run(CREATE_VENV)
     machine.add_python("python3", 14)
 
-    assert machine.run(CREATE_VENV).stdout == "13\n"
+    assert machine.run(CREATE_VENV).stdout == "15\n"
+
+
+def test_environment_with_a_python_that_is_too_old_is_replaced(machine: Machine) -> None:
+    machine.add_python("old", 11)
+    machine.run("old -m venv .venv")
+    machine.add_python("python3", 14)
+
+    assert machine.run(CREATE_VENV).stdout == "14\n"
 
 
 def test_kafka_demo_needs_only_java_and_maven(machine: Machine) -> None:
