@@ -47,7 +47,7 @@ create_environment() {
 # infrahub-sync does not support our Python, so it gets that of Infrahub's server.
 install_infrahub_sync() {
     local interpreter
-    bash scripts/require.sh infrahub
+    [ -n "$external" ] || bash scripts/require.sh infrahub
     interpreter=$("$python" -m scripts.servers.infrahub.installation)
     create_environment .state/infrahub-sync benchmarks/live/requirements.txt "$interpreter"
 }
@@ -79,6 +79,7 @@ sources)
     ;;
 bench)
     install_infrahub_sync
+    rm -rf .state/apply-ledger # It may have an older Python, or older libraries.
     create_environment .state/apply-ledger requirements.lock "$python"
     .state/apply-ledger/bin/python -m pip install --quiet --no-deps --no-build-isolation --editable .
     install_source netbox

@@ -40,7 +40,10 @@ jobs:
     runs-on: ubuntu-latest
     steps:
       - uses: actions/checkout@v4
-      - run: pipx install "$PACKAGE"
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.14"
+      - run: pipx install --python python3.14 "$PACKAGE"
       - name: Show the plan in the job's summary, and fail if it has a conflict or would be refused
         env:
           APPLY_LEDGER_TOKEN: ${{ secrets.LEDGER_PLAN_TOKEN }}
@@ -67,7 +70,10 @@ jobs:
       - uses: actions/checkout@v4
         with:
           ref: main # Repeating an old job must not bring back an old document.
-      - run: pipx install "$PACKAGE"
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.14"
+      - run: pipx install --python python3.14 "$PACKAGE"
       # This plans again, because Infrahub and main may have changed since the review. Deletes wait for a decision.
       # If Infrahub refuses one write, --continue-on-error applies the others before the job fails.
       # Without --on-conflict fail, the job would pass although a value that another source owns was not written.
