@@ -42,6 +42,7 @@ _MAX_PORT = 65_535
 # OpenSSL's codes for a failed verification, and its names for the alerts and errors of a handshake.
 _X509_OUTSIDE_VALIDITY = (9, 10)  # Not yet valid, and expired.
 _X509_NAME_MISMATCHES = (62, 64)  # Of a host name, and of an IP address.
+_X509_NONCONFORMING = range(80, 95)  # What only a strict check refuses, such as a CA without the extension keyUsage.
 _CLIENT_CERTIFICATE_ALERTS = {
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "the server refused the client certificate",
     "TLSV1_ALERT_UNKNOWN_CA": "the server does not trust the authority that signed the client certificate",
@@ -315,6 +316,9 @@ class Route:
         elif error.verify_code in _X509_OUTSIDE_VALIDITY:
             reason = f"{certificate} has expired or is not valid yet"
             advice = "renew the certificate, or correct this machine's clock"
+        elif error.verify_code in _X509_NONCONFORMING:
+            reason = f"{certificate} or of its authority does not conform to RFC 5280 ({error.verify_message})"
+            advice = "reissue the faulty certificate"
         else:
             reason = f"{certificate} is not trusted ({error.verify_message})"
             advice = f"set {self._name('ca_file')} to a PEM file with the authority that signed it"

@@ -17,11 +17,24 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 
+CA_KEY_USAGE = x509.KeyUsage(
+    digital_signature=False,
+    content_commitment=False,
+    key_encipherment=False,
+    data_encipherment=False,
+    key_agreement=False,
+    key_cert_sign=True,
+    crl_sign=True,
+    encipher_only=False,
+    decipher_only=False,
+)
 
-def write_certificates(folder: Path, *, authority: str = "ca", client_days: int = 1) -> None:
+
+def write_certificates(folder: Path, *, authority: str = "ca", client_days: int = 1, key_usage: bool = True) -> None:
     """Write ``ca``, and ``server`` and ``client`` that it has signed, each as a ``.pem`` and a ``.key`` file.
 
     ``authority`` is the name in the first of them. The client's expires in ``client_days``, which can be negative.
+    Without ``key_usage``, the authority lacks that extension, which RFC 5280 requires.
     """
     keys = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("ca", "server", "client")}
     now = datetime.now(UTC)
@@ -37,6 +50,12 @@ def write_certificates(folder: Path, *, authority: str = "ca", client_days: int 
         address = x509.IPAddress(ipaddress.ip_address("127.0.0.1"))
         builder = builder.add_extension(x509.BasicConstraints(ca=name == "ca", path_length=None), critical=True)
         builder = builder.add_extension(x509.SubjectAlternativeName([address]), critical=False)
+        subject_id = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
+        authority_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(keys["ca"].public_key())
+        builder = builder.add_extension(subject_id, critical=False)
+        builder = builder.add_extension(authority_id, critical=False)
+        if name == "ca" and key_usage:
+            builder = builder.add_extension(CA_KEY_USAGE, critical=True)
         (folder / f"{name}.pem").write_bytes(builder.sign(keys["ca"], hashes.SHA256()).public_bytes(Encoding.PEM))
         (folder / f"{name}.key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
 
