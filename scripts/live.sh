@@ -41,7 +41,7 @@ install_source() {
 create_environment() {
     [ -d "$1" ] && return
     "$3" -m venv "$1"
-    "$1/bin/python" -m pip install --quiet --require-hashes --requirement "$2"
+    "$1/bin/python" -m pip install --quiet --no-deps --require-hashes --requirement "$2" # The file is complete.
 }
 
 # infrahub-sync does not support our Python, so it gets that of Infrahub's server.
