@@ -41,7 +41,8 @@ install_source() {
 create_environment() {
     [ -d "$1" ] && return
     "$3" -m venv "$1"
-    "$1/bin/python" -m pip install --quiet --no-deps --require-hashes --requirement "$2" # The file is complete.
+    # The lock file lists every dependency. Without --no-deps, an older pip can take a pinned package for an unpinned one.
+    "$1/bin/python" -m pip install --quiet --no-deps --require-hashes --requirement "$2"
 }
 
 # infrahub-sync does not support our Python, so it gets that of Infrahub's server.
