@@ -63,12 +63,6 @@ def build_id_count_query(kind: str) -> str:
     return f"query Existing($ids: [ID!]!) {{ {kind}(ids: $ids) {{ count }} }}"
 
 
-def build_sources_query(kind: str, attributes: Iterable[str]) -> str:
-    """Return the query for the ``source`` of some attributes of the objects whose ids are in ``$ids``."""
-    selections = " ".join(f"{name} {{ source {{ id }} }}" for name in attributes)
-    return f"query Sources($ids: [ID!]!) {{ {kind}(ids: $ids) {{ edges {{ node {{ id {selections} }} }} }} }}"
-
-
 def build_find_query(kind: Kind, fields: FieldSelection, filters: Iterable[str]) -> str:
     """Return the query for a page of filtered objects. The values of the filters are in ``$v0``, ``$v1`` and so on.
 
@@ -126,15 +120,6 @@ def parse_objects(data: Mapping[str, Any], kind: str, fields: FieldSelection) ->
     return [_parse_object(edge, kind, fields) for edge in get_edges(data[kind])]
 
 
-def parse_sources(data: Mapping[str, Any], kind: str, attributes: Sequence[str]) -> dict[str, set[str]]:
-    """Return the ids of the sources of each object's attributes, by node id."""
-    sources = {}
-    for edge in get_edges(data[kind]):
-        node = edge["node"]
-        sources[get_id(node)] = {get_id(node[name]["source"]) for name in attributes if node[name]["source"]}
-    return sources
-
-
 def parse_times(page: Mapping[str, Any]) -> list[str]:
     """Return the update times of the objects that :func:`select_newest` has selected."""
     times = [edge["node_metadata"]["updated_at"] for edge in get_edges(page)]
@@ -180,10 +165,11 @@ def _is_inherited(node: Mapping[str, Any], name: str, fields: FieldSelection) ->
     if name in fields.attributes:
         return field["value"] is not None and bool(field["is_default"] or field["is_from_profile"])
     edges = get_edges(field) if name in fields.many else [field]
-    return bool(edges) and all(map(_is_from_profile, edges))
+    return bool(edges) and all(map(is_link_from_profile, edges))
 
 
-def _is_from_profile(edge: Mapping[str, Any]) -> bool:
+def is_link_from_profile(edge: Mapping[str, Any]) -> bool:
+    """Return whether a link that was read with its ``source`` is inherited from a profile."""
     properties = edge["properties"] if edge["node"] and "properties" in edge else None
     source = properties["source"] if properties else None
     return source is not None and str(source["__typename"]).startswith(PROFILE_PREFIX)

@@ -23,6 +23,7 @@ from ledger.infrahub.branches import Branch, BranchClient
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError, IncompleteExtractionError
 from ledger.infrahub.gateway import InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.listings import OVERLAP, Listing, NewestObjects
+from ledger.infrahub.metadata import ObjectMetadata, SelectedFields, fetch_metadata
 from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, ObservedObject, Protection, iter_batches
 from ledger.infrahub.paging import Page, PageCursor
 from ledger.infrahub.queries import ProtectionQuery
@@ -284,15 +285,9 @@ class InfrahubReader:
         """Return the authors of manual edits. An author that cannot be read is omitted without an error."""
         return await fetch_authors(self._gateway, await self.schema(), edits)
 
-    async def read_sources(self, kind: str, node_ids: Sequence[str], attributes: Sequence[str]) -> dict[str, set[str]]:
-        """Return by node id the ids of the nodes that Infrahub names as the ``source`` of some attributes."""
-        _require_fields(await self._require_kind(kind), FieldSelection(attributes))
-        query = queries.build_sources_query(kind, attributes)
-        sources: dict[str, set[str]] = {}
-        for batch in iter_batches(node_ids, READ_BATCH_SIZE):
-            async with self._gateway.fetch(query, {"ids": batch}, f"the {kind} objects") as data:
-                sources |= queries.parse_sources(data, kind, attributes)
-        return sources
+    async def read_metadata(self, selected: Iterable[SelectedFields]) -> dict[str, ObjectMetadata]:
+        """Return what Infrahub records about the origin of some fields, by node id."""
+        return await fetch_metadata(self._gateway, self, await self.schema(), selected)
 
     async def _fetch_newest(self, kind: str, limit: int) -> NewestObjects | None:
         try:

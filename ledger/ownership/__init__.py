@@ -3,6 +3,7 @@
 Start with ``rules``, which has a worked example and defines the terms. It builds on ``baseline``, ``choices`` and
 ``releases``. The other modules each cover one subject:
 
+- ``origins`` decides whether a person has entered a value.
 - ``reverts`` restores ownership when a run is reverted.
 - ``transfers`` moves ownership from one source to another.
 - ``disputes`` records a person's choice between conflicting values.

@@ -190,7 +190,9 @@ class PlanHeader(StrictModel):
             the source in sync.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.
-        waived: The holds that ``--allow-rowcount-drop`` has released in advance. The audit report lists them.
+        waived: The holds that ``--allow-rowcount-drop`` or ``--overwrite-edits`` has released in advance. The audit
+            report lists them.
+        waived_by: Who gave ``--overwrite-edits``, if it has released a hold. Somebody else may commit the plan.
         withdraws: The waiting, proposed or rejected changes that this plan's pass has replaced, or that the source no
             longer asks for. Each is a ``PlannedOperation.target``, by run id.
         narrows: The run that first asked for these changes, if the plan is what is left of that run after some of its
@@ -222,6 +224,7 @@ class PlanHeader(StrictModel):
     reverts: NonEmptyText | None = None
     holds: list[Hold] | None = None
     waived: list[Hold] | None = None
+    waived_by: SafeText | None = None
     withdraws: dict[str, list[str]] | None = None
     narrows: NonEmptyText | None = None
 
@@ -242,6 +245,13 @@ class PlanManifest(PlanHeader):
     registry_version: int | None = Field(default=None, ge=0)
     package_checksum: NonEmptyText | None = None
     schema_fingerprint: Sha256Hex | None = None
+
+    @property
+    def waivers(self) -> list[str]:
+        """A sentence for a review that says who has answered the question about manual edits in advance, if anybody."""
+        if self.waived_by is None:
+            return []
+        return [f"{self.waived_by} has chosen to overwrite the manual edits, by planning with --overwrite-edits."]
 
     @model_validator(mode="after")
     def _validate_snapshot_order(self) -> Self:

@@ -33,6 +33,7 @@ def build_review_document(
     resources = saved.resources(kind)
     with_claims = add_forced_claims(resources, saved.claims, kind)
     summary = saved.summary
+    waivers = [*saved.manifest.waivers, *ledger.waivers]
     return {
         "document": DOCUMENT,
         "version": DOCUMENT_VERSION,
@@ -48,7 +49,7 @@ def build_review_document(
         "holds": [hold.model_dump() for hold in saved.manifest.holds or ()],
         "stale": [finding.model_dump() for finding in ledger.stale],
         **({"other_destination": ledger.other_destination.model_dump()} if ledger.other_destination else {}),
-        **({"waivers": ledger.waivers} if ledger.waivers else {}),
+        **({"waivers": waivers} if waivers else {}),
         "conflicts": [record for resource in with_claims for record in _build_conflicts(resource)],
         "kind": kind,
         "groups": _build_groups(resources),

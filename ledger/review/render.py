@@ -134,7 +134,7 @@ def render_review(  # noqa: PLR0913 - Each option of `show` is a keyword argumen
     print_header(printer, saved, origin, ledger, verbose=verbose)
     print_verification_failures(printer, saved)
     print_stale(printer, ledger.stale)
-    print_waivers(printer, ledger.waivers)
+    print_waivers(printer, [*saved.manifest.waivers, *ledger.waivers])
     print_holds(printer, saved, resources, ledger, detail=detail)
     print_warnings(printer, origin)
     print_branch_agnostic(printer, resources, detail=detail)
@@ -193,7 +193,7 @@ def render_markdown(
     with _capture(sections, "Warnings") as printer:
         print_verification_failures(printer, saved)
         print_stale(printer, ledger.stale)
-        print_waivers(printer, ledger.waivers)
+        print_waivers(printer, [*saved.manifest.waivers, *ledger.waivers])
         print_warnings(printer, origin)
         print_branch_agnostic(printer, resources, detail=detail)
         print_protected(printer, resources)

@@ -12,14 +12,14 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ledger.core.errors import Finding
-from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
+from ledger.core.schema import NAMESPACE_FIELD, TEMPLATE_FIELD, DestinationSchema
 from producers.documents.copies import TemplateCopies
 from producers.documents.graph import Fields, Graph
 from producers.documents.matching import UnmatchedEntry, find_match, is_matched_by_value, list_matched_fields
 from producers.documents.model import DocumentOperation, Entry, Reference
 from producers.documents.resolver import CompileError, Resolver, UndeclaredEntryError, require_unambiguous
 from producers.documents.scopes import ScopedDeletes, has_missing_peer, resolve_scope
-from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
+from producers.planner.extract.mapping import has_namespace
 from producers.planner.match.declared import DeclaredObject
 
 

@@ -14,11 +14,11 @@ from itertools import product
 from typing import Any
 
 from ledger.core.attribute_kinds import ValueType
-from ledger.core.schema import KeyPath, Kind, Relationship
+from ledger.core.schema import NAMESPACE_FIELD, KeyPath, Kind, Relationship
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.values import is_blank, normalise_text
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
+from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.match.declared import DeclaredObject, list_friendly_ids
 from producers.planner.writes.unique import list_constraints
 

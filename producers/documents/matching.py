@@ -15,11 +15,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from ledger.core.schema import Kind
+from ledger.core.schema import NAMESPACE_FIELD, Kind
 from producers.documents.graph import Fields, Graph, to_comparable
 from producers.documents.model import DocumentOperation, Entry
 from producers.documents.resolver import CompileError, Resolver, require_unambiguous
-from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
+from producers.planner.extract.mapping import has_namespace
 
 
 def list_matched_fields(operation: DocumentOperation, kind: Kind) -> tuple[str, ...]:

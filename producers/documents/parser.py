@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from functools import cache
 from typing import Any, cast
 
-from ledger.core.schema import DestinationSchema, Kind, find_default_key
+from ledger.core.schema import NAMESPACE_FIELD, DestinationSchema, Kind, find_default_key
 from ledger.core.text import with_close_match
 from ledger.plan.values import is_blank
 from producers.documents.fields import parse_field, parse_reference, require_name
@@ -27,7 +27,6 @@ from producers.documents.model import (
 )
 from producers.documents.object_files import ObjectFileConverter
 from producers.documents.reader import DocumentFile, LocatedTable, compute_digest, read_tables
-from producers.planner.extract.mapping import NAMESPACE_FIELD
 
 OPERATION_KEYS = {
     "create": ("@type", "object", "value"),

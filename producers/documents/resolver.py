@@ -14,6 +14,7 @@ from collections.abc import Collection, Sequence
 from typing import Any
 
 from ledger.core.errors import Finding
+from ledger.core.schema import NAMESPACE_FIELD
 from producers.documents.copies import TemplateCopies
 from producers.documents.graph import Graph
 from producers.documents.model import (
@@ -26,7 +27,7 @@ from producers.documents.model import (
     ServerId,
 )
 from producers.errors import InvalidRowError, PlanningError, UnresolvedReferenceError
-from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
+from producers.planner.extract.mapping import has_namespace
 from producers.planner.match.duplicates import MAX_LISTED_ROWS
 
 

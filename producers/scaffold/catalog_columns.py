@@ -11,12 +11,11 @@ import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ledger.core.schema import Kind, Relationship
+from ledger.core.schema import NAMESPACE_FIELD, Kind, Relationship
 from ledger.plan.values import check_value
 from producers.config.markers import fold_cell
 from producers.config.model import FilterTable
 from producers.planner.extract.cells import BOOLEANS
-from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.catalog import Column, load_catalog, load_vocabulary, stem
 from producers.scaffold.conversions import Candidate, build_field

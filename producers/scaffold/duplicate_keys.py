@@ -12,7 +12,8 @@ for addresses therefore gets ``merge_duplicates`` instead.
 from collections.abc import Sequence
 from dataclasses import replace
 
-from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping
+from ledger.core.schema import NAMESPACE_FIELD
+from producers.planner.extract.mapping import CompiledMapping
 from producers.planner.match.qualified_names import NameKey, list_name_keys
 from producers.scaffold.catalog import Templates, stem
 from producers.scaffold.draft import DraftEntry, Expression, Field, list_spellings

@@ -10,10 +10,11 @@ first kind for which an entry can be drafted.
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass, replace
 
+from ledger.core.schema import NAMESPACE_FIELD
 from ledger.core.text import format_count
 from ledger.plan.keys import get_candidate_keys
 from producers.config.model import FilterTable
-from producers.planner.extract.mapping import NAMESPACE_FIELD, has_namespace
+from producers.planner.extract.mapping import has_namespace
 from producers.scaffold.attributes import AttributeMapper
 from producers.scaffold.cables import map_cable, require_ends
 from producers.scaffold.catalog import Table

@@ -12,12 +12,12 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
-from ledger.core.schema import Attribute, Kind, Relationship
+from ledger.core.schema import NAMESPACE_FIELD, Attribute, Kind, Relationship
 from ledger.infrahub.nodes import FieldSelection, ObservedObject
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.keys import get_candidate_keys
 from producers.config.spellings import MatchRule, SpellingIndex
-from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, has_namespace
+from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, has_namespace
 from producers.scaffold.catalog import Column, find_synonyms, load_vocabulary, stem
 from producers.scaffold.draft import Expression, Field
 from producers.scaffold.schema import Schema, list_key_fields, list_writable_attributes

@@ -22,11 +22,11 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from ledger.core.schema import OPPOSITE_DIRECTIONS, Kind, Relationship
+from ledger.core.schema import NAMESPACE_FIELD, OPPOSITE_DIRECTIONS, Kind, Relationship
 from ledger.core.text import make_plural
 from producers.config.model import EntryTable
 from producers.config.secret_names import may_be_secret
-from producers.planner.extract.mapping import NAMESPACE_FIELD, NAMESPACE_KIND
+from producers.planner.extract.mapping import NAMESPACE_KIND
 from producers.scaffold import naming
 from producers.scaffold.cables import LABEL_COLUMN
 from producers.scaffold.catalog import (

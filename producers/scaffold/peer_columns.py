@@ -19,10 +19,10 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 
 from ledger.core.errors import ApplyLedgerError
+from ledger.core.schema import NAMESPACE_FIELD
 from ledger.plan.values import normal_form
 from producers.config.model import EntryTable
 from producers.planner.extract.cells import parse_list_cell
-from producers.planner.extract.mapping import NAMESPACE_FIELD
 from producers.scaffold.catalog import Column, stem
 from producers.scaffold.draft import DraftEntry, Expression, Field, UnmappableError, has_data
 from producers.scaffold.existing import ExistingObjects, is_most

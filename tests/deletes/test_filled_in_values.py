@@ -44,7 +44,7 @@ NODES = [
     kind("Group", [NAME], hfid=BY_NAME),
     build_supplier("Template", "Host", TEMPLATE_NAME) | {"human_friendly_id": ["template_name__value"]},
     build_supplier("Template", "Port", TEMPLATE_NAME),
-    build_supplier("Profile", "Host", attribute("name")),
+    build_supplier("Profile", "Host", attribute("name")) | {"human_friendly_id": BY_NAME},
 ]
 FROM_TEMPLATE = {"object_template": {"reference": "TemplateLabHost"}}
 
@@ -114,10 +114,18 @@ async def test_values_of_any_source_do_not_count(lab: Lab) -> None:
     assert await list_entered(lab) == ["LabHost.note", "LabHost.status"]
 
 
-async def test_links_of_a_profile_do_not_count(lab: Lab) -> None:
+async def test_profile_that_a_person_assigned_counts_but_not_its_links(lab: Lab) -> None:
     red = lab.pipeline.add("LabTag", name="red")
     await lab.sync("a", {"Host": {"h": {}}})
     lab.edit("h", profiles=[lab.pipeline.add("ProfileLabHost", name="p", tags=[red])], tags=[red])
+    assert await list_entered(lab) == ["LabHost.profiles"]
+
+
+async def test_profile_that_the_source_assigned_does_not_count(lab: Lab) -> None:
+    red = lab.pipeline.add("LabTag", name="red")
+    lab.pipeline.add("ProfileLabHost", name="p", tags=[red])
+    await lab.sync("a", {"Host": {"h": {"profiles": ["p"]}}}, settings={"profiles": {"reference": "ProfileLabHost"}})
+    lab.edit("h", tags=[red])  # As Infrahub does.
     assert await list_entered(lab) == []
 
 

@@ -121,7 +121,7 @@ def list_tiers(run: Plan) -> list[set[str]]:
     ],
 )
 async def test_object_follows_changes_to_its_template(lab: DocumentLab, change: Operation, expected: str) -> None:
-    run = await lab.compile(HOST, upsert("Port", p={"host": "#h"}), change, prune=True)
+    run = await lab.compile(HOST, upsert("Port", p={"host": "#h"}), change, prune=True, overwrite_edits=True)
     assert list_tiers(run) == [{expected}, {"create LabHost"}, {"create LabPort"}]
     assert not run.needs_second_pass
 
@@ -317,13 +317,22 @@ async def test_copied_component_is_no_manual_edit_unlike_one_that_is_added_later
     first = await pipeline.plan(rows, [HOSTS, fans])
     await lab.apply(first)
 
-    async def plan_with_fan(name: str) -> Plan:
-        pipeline.add("LabFan", name=name, note="ok before", host=lab.find("h").id)
+    template_fan = pipeline.add(
+        "TemplateLabFan",
+        template_name="f",
+        name="copied",
+        note="ok before",
+        host=pipeline.add("TemplateLabHost", template_name="u"),
+    )
+
+    async def plan_with_fan(name: str, **origin: str) -> Plan:
+        fan = {"name": {"value": name}, "note": {"value": "ok before", **origin}, "host": {"id": lab.find("h").id}}
+        pipeline.sandbox.store.get_writer(pipeline.branch).create("LabFan", fan)
         rows["fans"].append({"name": name, "note": "ok", "host": "h"})
         ownership, fingerprints = await pipeline.read_ownership(), first.manifest.source_fingerprints
         return await pipeline.plan(rows, [HOSTS, fans], ownership=ownership, fingerprints=fingerprints)
 
-    of_copy = await plan_with_fan("copied")
+    of_copy = await plan_with_fan("copied", source=template_fan)
     assert of_copy.held_part is None
     await lab.apply(of_copy)
     assert [hold.cause for hold in (await plan_with_fan("added")).holds] == ["manual_edit"]

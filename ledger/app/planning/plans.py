@@ -114,6 +114,7 @@ async def plan_source(
                 record_missed_nodes=record_missed_nodes if apply_here else None,
                 find_read_times=partial(get_backend(context).find_read_times, binding, branch.base, source.name),
                 explain=partial(_explain_incomplete_read, context, binding, state.position),
+                actor=context.principal.name,
             )
             plan = await run_planner(context, source, request)
     if isinstance(source.content, LoadedConfiguration) and not state.fingerprints:  # The sync is new.

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
 from typing import Any
 
+from ledger.core.schema import NAMESPACE_FIELD
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.missing_peers import resolve_missing_peers
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
@@ -19,7 +20,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import normal_form
 from producers.planner.extract.cache import CachingReader
-from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_FIELD, NAMESPACE_KIND, CompiledMapping
+from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping
 from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, share_text
 from producers.planner.extract.snapshots import SnapshotSet
 

@@ -18,10 +18,11 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import NamedTuple
 
+from ledger.core.schema import NAMESPACE_FIELD
 from ledger.core.text import escape_text
 from ledger.plan.keys import is_usable
 from producers.planner.extract.filtering import FailedFilter
-from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, EntryMapping
+from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.records import UNKNOWN_PART, MissingList, SourceRecord
 from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
 

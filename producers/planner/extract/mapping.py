@@ -14,6 +14,7 @@ from typing import Any
 from ledger.core.attribute_kinds import ValueType
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.schema import (
+    NAMESPACE_FIELD,
     TEMPLATE_FIELD,
     Attribute,
     DestinationSchema,
@@ -36,7 +37,6 @@ from producers.config.spellings import MatchRule
 from producers.config.transforms import CompiledTransform, compile_transform, trace_path, trace_transforms
 from producers.errors import PlanRefusedError
 
-NAMESPACE_FIELD = "ip_namespace"
 NAMESPACE_KIND = "IpamNamespace"
 DEFAULT_NAMESPACE_FLAG = "default"
 

@@ -14,9 +14,10 @@ from collections.abc import Mapping, Sequence
 from functools import cache, cached_property, partial
 from typing import Any
 
+from ledger.core.schema import NAMESPACE_FIELD
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import is_reference
-from producers.planner.extract.mapping import NAMESPACE_FIELD, CompiledMapping, FieldMapping
+from producers.planner.extract.mapping import CompiledMapping, FieldMapping
 from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import ParentRow, RowId
 from producers.planner.model import PlanningContext

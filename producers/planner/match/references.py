@@ -19,13 +19,13 @@ from itertools import combinations
 from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import TEMPLATE_FIELD
+from ledger.core.schema import NAMESPACE_FIELD, TEMPLATE_FIELD
 from ledger.infrahub.composition import Composition
 from ledger.plan.dispositions import Disposition
 from ledger.plan.model import NODE_ID
 from producers.errors import UnresolvedReferenceError
 from producers.planner.extract.exclusions import ExcludedPeer
-from producers.planner.extract.mapping import NAMESPACE_FIELD, FieldMapping, has_namespace
+from producers.planner.extract.mapping import FieldMapping, has_namespace
 from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, SourceRecord
 from producers.planner.extract.references import ParentRow, Reference, RowId, UniqueId
 from producers.planner.match.duplicate_resolution import separate_duplicates

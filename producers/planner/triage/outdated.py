@@ -4,6 +4,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from ledger.lifecycle.held_changes import HeldChange
+from ledger.plan.canonical import same_bytes
+from ledger.plan.changes import Change
 from ledger.plan.holds import HOLD_CAUSES
 from producers.planner.triage.earlier_changes import EarlierChanges
 from producers.planner.triage.entered_values import takes_unreviewed_values
@@ -43,8 +45,23 @@ def _find_outdated(wanted: WantedPlan, items: Sequence[HeldChange]) -> list[Held
         causes = {hold.cause for hold in holds} - approved
         if any(HOLD_CAUSES[cause].waiver is None for cause in causes):  # The proposing pass may have had a waiver.
             held.add(target)
-    for item in items:  # Nobody has decided about a value that was entered after the delete was planned.
+    for item in items:  # Nobody has decided about a value that was entered after the change was planned.
         delete = wanted.find_delete(item.target)
         if item.change.cascade and delete is not None and takes_unreviewed_values(delete, item.change):
             held.add(item.target)
+        repeat = wanted.find_repeat(item)
+        is_held_for_edit = any(hold.cause == "manual_edit" for hold in holds_by_target.get(item.target, ()))
+        if repeat is not None and is_held_for_edit and _undoes_unreviewed_edits(repeat, item.change):
+            held.add(item.target)
     return [item for item in items if item.target in held or wanted.is_outdated(item)]
+
+
+def _undoes_unreviewed_edits(repeat: Change, reviewed: Change) -> bool:
+    if repeat.line is None or reviewed.line is None:
+        return False
+    for name in repeat.line.undone_edits:
+        if name not in reviewed.line.undone_edits:
+            return True
+        if not same_bytes(repeat.observed.get(name), reviewed.observed.get(name)):
+            return True
+    return False

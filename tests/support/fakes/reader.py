@@ -11,6 +11,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema, Kind, parse_schema
 from ledger.infrahub.authors import Authors, EditedField
+from ledger.infrahub.metadata import ObjectMetadata, SelectedFields
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer, Protection
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.canonical import canonical_json_bytes
@@ -109,6 +110,9 @@ class FakeDestination(InfrahubReader):
     async def find_account(self, name: str, *, group: bool) -> Account | None:
         """Return a member of ``accounts`` or ``groups``."""
         return Account(id=f"id-{name}", name=name) if name in (self.groups if group else self.accounts) else None
+
+    async def read_metadata(self, selected: Iterable[SelectedFields]) -> dict[str, ObjectMetadata]:
+        return {}
 
     async def read_authors(self, edits: Sequence[EditedField]) -> Authors:
         """Return no author, because the objects have no metadata."""
