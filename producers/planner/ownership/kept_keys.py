@@ -40,17 +40,37 @@ def keep_current_names(context: PlanningContext, matches: Matches, problems: Pro
         return matches
     names = _FinalNames(matches, kept_identifiers)
     final_refs = {row: names.get(row) for row in matches.rows if row.has_valid_identity}
-    uses = Counter(final_refs.values())
+    unusable = _find_unusable_names(final_refs)
     replacements = {}
+    for row, ref in final_refs.items():
+        if row in unusable:
+            _skip_row(matches, row, ref, problems)
+        elif ref != row.ref:
+            replacements[row.ref] = ref
+    return _replace_names(matches, replacements)
+
+
+def _find_unusable_names(final_refs: Mapping[Row, ObjectRef]) -> set[Row]:
+    """Return the rows that cannot take their objects' names, because those are incomplete or belong to other rows."""
+    uses = Counter(final_refs.values())
+    renamed_rows = {}  # By the name that each is to take.
+    pending = []
     for row, ref in final_refs.items():
         if ref == row.ref:
             continue
         is_complete = all(is_usable(part) for part in ref.identity.values())
         if is_complete and uses[ref] == 1:
-            replacements[row.ref] = ref
+            renamed_rows[ref] = row
         else:
-            _skip_row(matches, row, ref, problems)
-    return _replace_names(matches, replacements)
+            pending.append(row)
+    unusable = set()
+    while pending:
+        row = pending.pop()
+        unusable.add(row)
+        # A skipped row stays under its name in the source, so no other row can take that name.
+        if row.ref in renamed_rows:
+            pending.append(renamed_rows.pop(row.ref))
+    return unusable
 
 
 def withdraw_renames(matches: Matches, identifiers: Mapping[Row, Sequence[str]]) -> Matches:
