@@ -50,8 +50,8 @@ class Model:
         said = self.claims[source].get(cell, self.released[source].get(cell))
         return cell in self.values and self.values[cell] in others and self.values[cell] != said
 
-    def sync(self, source: str, stated: Cells, forced: Collection[Cell]) -> None:
-        """Apply everything that a source maps, and release the rest."""
+    def sync(self, source: str, stated: Cells, forced: Collection[Cell], entered: Collection[Cell]) -> None:
+        """Apply everything that a source maps, and release the rest. A blank leaves the ``entered`` cells alone."""
         for cell in stated.keys() | self.claims[source].keys():
             others = {name: claim[cell] for name, claim in self.claims.items() if name != source and cell in claim}
             value, owner = stated.get(cell), self.owners.get(cell, source)
@@ -70,6 +70,8 @@ class Model:
                 if owner == source or cell in forced or self.rank(source) < self.rank(owner):
                     self.owners[cell] = source
                 is_written = self.owners[cell] == source or value == owned
+            if cell in entered and stated.get(cell) is None:
+                is_written = False
             if is_written:
                 put(self.values, cell, value)
             put(self.claims[source], cell, stated.get(cell))

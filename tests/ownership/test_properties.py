@@ -2,6 +2,9 @@
 
 Source ``a`` maps links on the hosts, ``b`` on their other end, and ``c`` switches between the two and has no row ids to
 follow renames by. Set ``OWNERSHIP_SEEDS`` to run more histories. A failure shows its steps in the captured log.
+
+Each seed runs with the default ``on_drift``, and with strict mirrors. People enter two hosts before the first sync, and
+go on editing. By default, ``tests.support.entered_values`` says what may become of their values.
 """
 
 import logging
@@ -24,6 +27,8 @@ from ledger.events.bodies.policy import Precedence
 from ledger.plan.errors import StoppedBeforeStartError
 from producers.planner.result import Plan
 from tests.ownership.model import SOURCES, TAGS, Cell, Cells, Model, put
+from tests.support.entered_values import EnteredValues, Entry
+from tests.support.harness.documents import DocumentLab, upsert
 from tests.support.harness.lab import Inventory, Lab, is_settled
 
 HOSTS = (0, 1, 2)
@@ -82,13 +87,20 @@ class Pass:
     new_hosts: set[int]
     run: Plan
     is_stopped: bool = False
+    overwrites_edits: bool = False
+
+
+def list_entries(cells: Cells) -> set[Entry]:
+    return {Entry(str(host), name, value) for (host, name), value in cells.items() if value is not None}
 
 
 class History:
     """Takes random steps in the product and in the model."""
 
-    def __init__(self, lab: Lab, seed: int) -> None:
+    def __init__(self, lab: Lab, seed: int, *, is_mirror: bool = False) -> None:
         self.lab, self.pipeline, self.random, self.model = lab, lab.pipeline, Random(seed), Model()
+        self.is_mirror = is_mirror
+        self.entered = EnteredValues()
         self.waiting: dict[str, Pass] = {}
         self.sources = {
             source: Source(
@@ -110,8 +122,11 @@ class History:
             return
         for _ in range(random.randrange(5)):
             self.edit_source(source)
-        planned = await self.plan(source, force=random.random() < 0.25)
-        await random.choice([self.apply, self.apply, self.postpone, self.crash])(planned)
+        planned = await self.plan(source, force=random.random() < 0.25, overwrite_edits=random.random() < 0.3)
+        if planned.run.held_part is not None:
+            await self.apply(planned)
+        else:
+            await random.choice([self.apply, self.apply, self.postpone, self.crash])(planned)
 
     def set_precedence(self, order: list[str]) -> None:
         log.info("precedence %s", order)
@@ -129,12 +144,26 @@ class History:
         else:
             source.data[cell] = self.random.choice(CHOICES[cell[1]])
 
+    def enter_first_hosts(self) -> None:
+        """Make all hosts but one by hand, with their peers. The sources will adopt them."""
+        for kind, names in (("LabCampus", PLACES), ("LabTag", TAGS)):
+            for name in names:
+                self.pipeline.add(kind, name=name)
+        for host in HOSTS[1:]:
+            self.pipeline.add("LabHost", name=f"{host}x")
+            self.model.values[host, "name"] = "x"
+            self.entered.note_edit(set(), list_entries({(host, "name"): "x"}))
+            for name in ("note", "place", *TAGS):
+                self.set_by_hand(host, name, self.random.choice(CHOICES[name]))
+
     def edit_by_hand(self) -> None:
-        host, name, values = self.random.choice(HOSTS), self.random.choice(list(CHOICES)), self.model.values
-        value = self.random.choice(CHOICES[name])
+        host, name = self.random.choice(HOSTS), self.random.choice(list(CHOICES))
+        if (host, "name") in self.model.values:
+            self.set_by_hand(host, name, self.random.choice(CHOICES[name]))
+
+    def set_by_hand(self, host: int, name: str, value: Any) -> None:
+        values, before = self.model.values, list_entries(self.model.values)
         ids = {label: node for node, label in self.read_names().items()}
-        if (host, "name") not in values or not ids.keys() >= {*PLACES, *TAGS}:
-            return
         log.info("by hand: %s of %s is %s", name, host, value)
         node = ids[f"{host}{values[host, 'name']}"]
         put(values, (host, name), value)
@@ -146,26 +175,63 @@ class History:
             "tags": [ids[tag] for tag in TAGS if (host, tag) in values],
         }
         self.pipeline.sandbox.store.update(node, fields, branch=self.pipeline.branch)
+        self.entered.note_edit(before, list_entries(values))
+        for stated in [*self.model.claims.values(), *(planned.stated for planned in self.waiting.values())]:
+            self.entered.note_source_values(list_entries(stated))
 
-    async def plan(self, name: str, *, force: bool = False) -> Pass:
+    async def plan(self, name: str, *, force: bool = False, overwrite_edits: bool = False) -> Pass:
         source, model = self.sources[name], self.model
         self.waiting.pop(name, None)
         for cell in ((host, "name") for host in source.hosts):
             if cell not in model.claims[name]:  # Under any other name, a new row would be another host.
                 source.data[cell] = model.values.get(cell, "x")
         stated, inventory = source.build_statement(), source.build_inventory()
-        log.info("%s plans %s, force=%s", name, inventory, force)
+        log.info("%s plans %s, force=%s, overwrite_edits=%s", name, inventory, force, overwrite_edits)
+        self.entered.note_source_values(list_entries(stated))
         ownership = replace(await self.lab.read_ownership(), precedence=self.pipeline.precedence)
-        # The model overwrites manual edits. Protecting them depends on baselines, which it lacks.
-        config = {"track_renames": name != "c", "on_drift": "overwrite"}
-        run = await self.lab.plan(name, inventory, config=config, ownership=ownership, force_conflicts=force)
+        config: dict[str, Any] = {"track_renames": name != "c"}
+        if self.is_mirror:
+            config["on_drift"] = "overwrite"
+        run = await self.lab.plan(
+            name, inventory, config=config, ownership=ownership, force_conflicts=force, overwrite_edits=overwrite_edits
+        )
         conflicts = model.find_open_conflicts(name, stated)
-        assert run.conflicts.get("forced" if force else "open", 0) == len(conflicts)
+        assert sum(part.conflicts.get("forced" if force else "open", 0) for part in run.parts) == len(conflicts)
         new_hosts = {host for host in source.hosts if (host, "name") not in model.values}
-        return Pass(name, stated, conflicts if force else set(), new_hosts, run)
+        return Pass(name, stated, conflicts if force else set(), new_hosts, run, overwrites_edits=overwrite_edits)
 
     async def apply(self, planned: Pass) -> None:
-        await self.check_fresh(planned, await self.commit(planned))
+        """Apply a plan. If a part of it waits, confirm that."""
+        request = planned.run.held_part
+        if request is None:
+            await self.check_fresh(planned, await self.commit(planned))
+            return
+        assert not self.is_mirror
+        assert not planned.overwrites_edits
+        assert not self.entered.is_needless_question(map(str, HOSTS))
+        await self.apply_until_request(planned.run)
+        log.info("confirmed")
+        await self.pipeline.decide("plan.approved", request.run_id)
+        await self.check_fresh(replace(planned, overwrites_edits=True), await self.pipeline.drain(request.run_id))
+
+    async def apply_until_request(self, run: Plan) -> None:
+        """Commit all parts of a plan, and require that what runs without a decision takes nothing that was entered."""
+        for part in run.parts:
+            outcome = await self.pipeline.apply(part, ledger_position=len(self.pipeline.log))
+            expected = ExitCode.APPROVAL_MISSING if part.holds else ExitCode.DONE
+            assert outcome.exit_code is expected, self.pipeline.log[-1].body.decode()
+        assert self.entered.list_undecided_losses(list_entries(self.read_values())) == []
+
+    async def apply_document(self) -> None:
+        """Let people edit every host, and then apply a document that says something else, or null, about them."""
+        hosts = {}
+        for host in [host for host in HOSTS if (host, "name") in self.model.values]:
+            self.set_by_hand(host, "note", "typed")
+            name = f"{host}{self.model.values[host, 'name']}"
+            hosts[name] = {"note": self.random.choice(CHOICES["note"])}
+        await self.apply_until_request(
+            await DocumentLab(self.pipeline).compile(upsert("Host", **hosts), force_conflicts=True)
+        )
 
     async def postpone(self, planned: Pass) -> None:
         log.info("postponed")
@@ -222,8 +288,20 @@ class History:
 
     async def check_fresh(self, planned: Pass, outcome: RunOutcome) -> None:
         assert outcome.exit_code is ExitCode.DONE, self.pipeline.log[-1].body.decode()
-        self.model.sync(planned.source, planned.stated, planned.forced)
+        entered = self.check_entered_values(planned)
+        self.model.sync(planned.source, planned.stated, planned.forced, entered)
         await self.check_equal()
+
+    def check_entered_values(self, planned: Pass) -> set[Cell]:
+        """Require that a run has taken entered values only by a decision. Return the cells that still have one."""
+        if self.is_mirror:
+            return set()
+        contents = list_entries(self.read_values())
+        for entry in self.entered.list_undecided_losses(contents):
+            assert planned.overwrites_edits, f"{entry} was lost without a decision."
+            assert planned.stated.get((int(entry.node_id), entry.field)), f"{entry} was lost to a blank."
+        self.entered.note_contents(contents)
+        return {(int(entry.node_id), entry.field) for entry in self.entered.present}
 
     async def check_equal(self) -> None:
         observed = await self.observe()
@@ -235,9 +313,8 @@ class History:
     async def check_partial(self, planned: Pass) -> None:
         """Require that a late or stopped run did nothing to other sources that a fresh one would not do."""
         before, full, found = self.model, deepcopy(self.model), await self.observe()
-        full.sync(
-            planned.source, planned.stated, planned.forced & full.find_open_conflicts(planned.source, planned.stated)
-        )
+        forced = planned.forced & full.find_open_conflicts(planned.source, planned.stated)
+        full.sync(planned.source, planned.stated, forced, self.check_entered_values(planned))
         for cell in self.sources[planned.source].data:
             assert found.owners.get(cell) in (before.owners.get(cell), full.owners.get(cell)), cell
             for source, claim in found.claims.items():
@@ -255,16 +332,23 @@ class History:
         nodes = self.pipeline.sandbox.store.branches[self.pipeline.branch].nodes.values()
         return {node.id: node.values["name"] for node in nodes}
 
+    def read_values(self) -> Cells:
+        values: Cells = {}
+        for name in self.read_names().values():
+            if name[0].isdigit():
+                host = int(name[0])
+                values[host, "name"] = name[1:]
+                put(values, (host, "note"), self.lab.find(name).read("note"))
+                put(values, (host, "place"), min(self.lab.get_peers(name, "place"), default=None))
+                values |= {(host, tag): True for tag in self.lab.get_peers(name, "tags")}
+        return values
+
     async def observe(self) -> Model:
         """Return the state of the sandbox and the ledger in the model's terms."""
         found, names = Model(precedence=self.model.precedence, edited=self.model.edited), self.read_names()
         hosts = {node: int(name[0]) for node, name in names.items() if name[0].isdigit()}
         assert len({hosts.get(node, name) for node, name in names.items()}) == len(names), "an object exists twice"
-        for node, host in hosts.items():
-            found.values[host, "name"] = names[node][1:]
-            put(found.values, (host, "note"), self.lab.find(names[node]).read("note"))
-            put(found.values, (host, "place"), min(self.lab.get_peers(names[node], "place"), default=None))
-            found.values |= {(host, tag): True for tag in self.lab.get_peers(names[node], "tags")}
+        found.values = self.read_values()
         for node, state in (await self.lab.read_ownership()).objects.items():
             claims = [(found.claims[source], claim) for source, claim in state.claims.items()]
             claims += [(found.released[source], claim) for source, claim in state.released.items()]
@@ -288,9 +372,13 @@ class History:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
-async def test_random_history_matches_model_and_settles(lab: Lab, seed: int, caplog: pytest.LogCaptureFixture) -> None:
+@pytest.mark.parametrize("is_mirror", [False, True], ids=["default", "mirror"])
+async def test_random_history_matches_model_and_settles(
+    lab: Lab, seed: int, caplog: pytest.LogCaptureFixture, *, is_mirror: bool
+) -> None:
     caplog.set_level(logging.INFO, __name__)
-    history = History(lab, seed)
+    history = History(lab, seed, is_mirror=is_mirror)
+    history.enter_first_hosts()
     for _ in range(STEPS):
         await history.step()
     order = history.random.sample(SOURCES, 3) if seed % 2 else []
@@ -304,8 +392,14 @@ async def test_random_history_matches_model_and_settles(lab: Lab, seed: int, cap
     values = observed.values
     for released in observed.released.values():
         expected |= {cell: value for cell, value in released.items() if cell in expected and values.get(cell) == value}
+    if not is_mirror:  # Where no source has a value, an entered one stays.
+        entered = {(int(entry.node_id), entry.field): entry.value for entry in history.entered.present}
+        expected |= {cell: value for cell, value in entered.items() if cell in expected}
     expected |= {cell: value for stated in statements for cell, value in stated.items() if value}
     assert {cell: values.get(cell) for cell in expected} == expected
+
+    if not is_mirror:
+        await history.apply_document()
 
 
 @pytest.mark.slow

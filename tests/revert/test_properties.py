@@ -122,7 +122,8 @@ async def test_revert_in_parts_equals_revert_of_the_whole_run(lab: RevertLab, se
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS[: len(SEEDS) // 2])
-async def test_uncorrected_source_repeats_a_reverted_part_without_a_question(lab: RevertLab, seed: int) -> None:
+async def test_reverted_part_does_not_look_like_a_manual_edit_to_its_source(lab: RevertLab, seed: int) -> None:
+    """The lab does not tell the planner about reverts. ``tests.fuzz`` checks that the repeat waits for that reason."""
     random = Random(seed)
     await lab.execute(await plan_mapping(lab, random))
     same_source = deepcopy(random)

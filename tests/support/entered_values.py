@@ -4,11 +4,12 @@ The invariant is that **no value or link that a person has entered disappears wi
 that somebody types a serial into sw1. A sync may overwrite that serial, or delete sw1, only in these cases:
 
 * A person has approved a request that showed this loss, or the repair of a restored Infrahub.
+* The plan was made with ``--overwrite-edits``.
 * A source has the same serial, which makes it that source's value.
 * The sync has ``on_drift: overwrite``.
 
-Reverts, restores and people's own edits are not judged. No simulation has documents, profiles or templates, or enters
-anything before a source's first sync.
+That holds for a source's first sync and for a document too. Reverts, restores and people's own edits are not judged.
+No simulation has profiles or templates.
 """
 
 from collections.abc import Iterable, Set
