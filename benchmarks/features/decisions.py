@@ -61,11 +61,10 @@ class Reverts(Group):
         output = self.installation.run(f"apply {run} --expected-checksum {checksum} --output json")
         expect("the number of updates", output.json["updated"], len(self._descriptions))
 
-        # Otherwise the next pass would repeat the edits.
+        # Otherwise the next pass would ask whether to repeat the edits.
         for port, description in zip(self.sources.list_first_ports(), self._descriptions, strict=True):
             port["description"] = description
         self.sources.write()
-        self.installation.run("syncs unpause netbox")
         self.installation.sync()
         return output.cost
 

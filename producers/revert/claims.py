@@ -76,10 +76,13 @@ def _claim_recreated(
     claim = _translate_claim(history, before, create_ids)
     if _has_node_id(claim.identity or {}):  # The old ids are gone.
         claim = claim.model_copy(update={"identity": plan.rows[node.id].ref.identity})
+    # A row that was dropped before the delete, as in a grace period, must find the object by its id when it returns.
+    dropped_rows = {source: _translate_peers(history, row, create_ids) for source, row in before.dropped_rows.items()}
     restoration = Restoration(
         owners=history.find_owners_to_restore(node),
         orphan_of=before.orphan_of,
         dropped_by=sorted(before.dropped_rows),
+        dropped_rows=dropped_rows,
         created_by=before.created_by,
         former_ids=[*before.former_ids, node.id],
         baselines=baselines,

@@ -80,19 +80,19 @@ where r.url = $1 and r.branch = coalesce($2, r.branch) and r.branch <> 'apply-le
       select from ledger.run later
       where (later.binding_id, later.source) = (r.binding_id, r.source) and later.position > r.ended_position
         and greatest(later.committed_position, later.started_position) > r.ended_position)
-  -- A later pass has found the source in sync without the rest of the run. That says nothing about a revert.
+  -- A later pass has found the source in sync without the rest of the run, or the sync is paused. Both concern the
+  -- changes of the source, and say nothing about a revert.
   and (r.reverts is not null or not exists (
       select from ledger.last_pass p
-      where (p.source, p.url, p.branch) = (r.source, r.url, r.branch) and p.succeeded_at > r.ended_at))
-  -- A revert pauses the schedule itself.
-  and (r.reverts is not null or not exists (
+      where (p.source, p.url, p.branch) = (r.source, r.url, r.branch) and p.succeeded_at > r.ended_at
+      union all
       select from ledger.schedule s
       where (s.source, s.url, s.branch) = (r.source, r.url, r.branch) and s.paused_by is not null))
 order by r.ended_at;
 
 -- name: retry_obstacle
--- The first RetryObstacle of run $2, which has ended at $3, or null. A revert pauses the schedule itself, and passes say
--- nothing about it, so $4 tells whether the run is one.
+-- The first RetryObstacle of run $2, which has ended at $3, or null. Pauses and passes say nothing about a revert, so
+-- $4 tells whether the run is one.
 select case
     when 'stop' = (select kind from ledger.inbox where (binding_id, run_id) = ($1, $2) order by inbox_id desc limit 1)
         then 'stopped'

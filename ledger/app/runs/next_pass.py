@@ -27,7 +27,7 @@ async def request_passes(ledger: Ledger, binding_id: int, sources: Collection[st
 
 
 async def request_pass_after_run(ledger: Ledger, binding_id: int, run_id: str) -> None:
-    """Trigger the schedules of a run's source. Not for a revert, because a pass could repeat the reverted changes."""
+    """Trigger the schedules of a run's source."""
     run = await ledger.runs.get(binding_id, run_id)
-    if run is not None and run.reverts is None:
+    if run is not None:
         await request_passes(ledger, binding_id, [run.source])

@@ -156,6 +156,7 @@ def _build_repair(
         "inherited": [name for name in line.inherited if name in missing],
         "undone_edits": [],
         "edit_authors": {},
+        "reverted": {},
         "conflicts": [conflict for conflict in line.conflicts if conflict.is_lost],
     }
     return Change(operation.target, node.kind, operation, line=line.model_copy(update=narrowed))
