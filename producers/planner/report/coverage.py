@@ -33,7 +33,7 @@ from producers.planner.deletes.plan import DeletePlan
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
 from producers.planner.extract.records import NodeRecord, SourceRecord, format_row_number
 from producers.planner.extract.references import encode_reference
-from producers.planner.model import ComputedPlan, DesiredObject, Draft, Matches, PlanningContext
+from producers.planner.model import ComputedPlan, DesiredObject, Doubt, Draft, Matches, PlanningContext
 from producers.planner.order.changes import OrderedChanges
 from producers.planner.order.tiers import Edge, assign_tiers
 from producers.planner.ownership.drift import UndoneEdits
@@ -53,10 +53,11 @@ def build_coverage(
     builder = _LineBuilder(context, problems)
     # The operations of drafts and deletes have provisional tiers. These have the final ones.
     final = {operation.operation_id: operation for operation in ordered.operations}
-    lines = [
-        builder.cover_write(draft, final[draft.operation_id].tier, undone.notes.get(draft.record, ()))
-        for draft in ordered.drafts
-    ]
+    doubts = _index_evidence(diff.matches.doubts)
+    lines = []
+    for draft in ordered.drafts:
+        tier = final[draft.operation_id].tier
+        lines.append(builder.cover_write(draft, tier, undone.notes.get(draft.record, ()), doubts.get(draft.record)))
     unchanged = []
     for item in diff.unchanged:
         if problems.is_skipped(item.record):
@@ -78,6 +79,12 @@ def build_coverage(
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
     return lines, unchanged
+
+
+def _index_evidence(doubts: Sequence[Doubt]) -> dict[SourceRecord, str]:
+    """Return why each doubted row may describe another object. A row's own evidence precedes that of its rival."""
+    evidence = {record: doubt.evidence for doubt in doubts for record in doubt.records}
+    return evidence | {doubt.records[0]: doubt.evidence for doubt in doubts}
 
 
 def record_remaining_differences(computed: ComputedPlan, content: PlanContent) -> PlanContent:
@@ -213,11 +220,13 @@ class _LineBuilder:
 
     # Rows
 
-    def cover_write(self, draft: Draft, tier: int, undone: Collection[str]) -> CoverageLine:
+    def cover_write(self, draft: Draft, tier: int, undone: Collection[str], doubt: str | None) -> CoverageLine:
         """Return the line of a create or an update. It shows the final values, also if a step writes them."""
         update_fields = {} if draft.node is None else self._describe_update(draft, draft.node)
         undone_edits = sorted(undone)
         notes = [f"this change {describe_undone_edits(undone_edits)}"] if undone_edits else []
+        if doubt is not None:
+            notes.append(doubt)
         if remaining := _explain_remaining_difference(draft.desired, self._problems):
             notes.append(remaining)
         return self._build_line(

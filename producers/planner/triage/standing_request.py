@@ -20,7 +20,8 @@ three checks:
 
 1. None of the request's changes is known to be outdated, and the request can be applied exactly as it was reviewed.
    This check fails if, for example, somebody has since edited the serial of sw1 in Infrahub.
-2. The request's changes still need a decision. This check fails if an option such as ``--prune`` has waived it.
+2. The request's changes still need the same decision. This check fails if an option such as ``--prune`` has waived it,
+   or if it has since become doubtful which objects the rows describe.
 3. The request can be applied before the postponed changes. This check fails if the request refers to an object that
    must first be recreated, or if the source seems to have reassigned the ids of the request's rows.
 
@@ -80,7 +81,7 @@ def find_standing_request(wanted: WantedPlan, content: PlanContent) -> StandingR
         changes = {change.target: change for change in content.changes}
         held = find_held(content.changes)
         repeats = _find_repeats(wanted, items, changes)
-        if _is_released(repeats, held):
+        if _is_released(repeats, held) or _has_new_doubt(repeats):
             continue
 
         standing = _group_changes(wanted, content, items[0].approval.run_id, repeats, changes, held)
@@ -178,6 +179,15 @@ def _is_released(repeats: Sequence[_Repeat], held: Set[TargetId]) -> bool:
         elif item.hold is not None:  # An option has waived the hold.
             return True
     return not is_any_held
+
+
+def _has_new_doubt(repeats: Sequence[_Repeat]) -> bool:
+    """Return whether a requested write may now be for the wrong object, which its review does not say."""
+    for item, change in repeats:
+        is_doubted = any(hold.cause == "doubted_match" for hold in change.holds)
+        if is_doubted and "doubted_match" not in item.approval.causes:
+            return True
+    return False
 
 
 # Which changes wait for its decision?
