@@ -98,11 +98,12 @@ def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
         kind(
             "Port",
             [attribute("name", optional=False), note],
-            [device],
+            [device, relationship("cable", "LabCable", "end")],
             hfid=["device__name__value", "name__value"],
             constraints=[["device", "name__value"]],
         ),
         kind("Address", [NAME], [relationship("port", "LabPort", "address")], hfid=BY_NAME),
+        kind("Cable", [NAME], [relationship("ends", "LabPort", "end", cardinality="many")], hfid=BY_NAME),
         kind("Vlan", [NAME], [relationship("devices", "LabDevice", "vlan", cardinality="many")], hfid=BY_NAME),
     ]
     for node in nodes:
