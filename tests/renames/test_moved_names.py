@@ -80,6 +80,20 @@ async def test_source_can_follow_the_exchange_of_switches_that_differ_only_in_th
     await sheets.assert_quiet()
 
 
+async def test_one_unchanged_row_keeps_a_whole_rotation_with_its_objects(sheets: CabledSheets) -> None:
+    sheets.config = {"on_drift": "keep"}
+    await sheets.sync()
+    first_id, second_id = sheets.find("sw1"), sheets.find("sw2")
+    sheets.exchange_by_hand("sw1", "sw2", "sw3")
+    expected = sheets.read()
+    expected[first_id]["note"], expected[second_id]["note"] = "first", "second"
+    sheets.replace("sw1,,", "sw1,first,", "devices")
+    sheets.replace("sw2,,", "sw2,second,", "devices")
+
+    assert (await sheets.sync()).held_run is None
+    assert sheets.read() == expected
+
+
 async def test_spare_that_takes_the_name_of_a_dead_switch_keeps_its_serial(sheets: CabledSheets) -> None:
     await sheets.sync()
     dead_id, spare_id = sheets.find("sw1"), sheets.find("sw2")

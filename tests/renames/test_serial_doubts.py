@@ -103,6 +103,18 @@ async def test_rejection_keeps_the_switches_apart_through_later_edits(
     await sheets.assert_quiet()
 
 
+async def test_rejection_outlasts_the_row_of_the_old_switch(sheets: CabledSheets) -> None:
+    await sheets.sync()
+    retire_sw1(sheets)
+    await sheets.reject(await sheets.ask())
+
+    sheets.remove("sw1-old")
+    await sheets.assert_quiet()
+
+    sheets.replace("sw1,,SN9", "sw1,delivered today,SN9")
+    assert list_causes(await sheets.ask()) == ["doubted_match"]
+
+
 @pytest.mark.parametrize("is_rejected", [False, True], ids=["waiting", "rejected"])
 async def test_rename_in_infrahub_ends_the_question(sheets: CabledSheets, is_rejected: bool) -> None:
     await sheets.sync()

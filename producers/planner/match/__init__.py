@@ -6,7 +6,8 @@ The main modules run in this order:
    ``identities`` and ``peers``.
 2. ``duplicate_resolution`` and ``duplicates`` handle rows that have the same identity.
 3. ``matcher`` pairs rows with nodes, using ``row_ids`` and ``renames``.
-4. If the destination is a branch, ``missing_nodes`` skips the rows whose objects exist only on the default branch.
+4. ``moved_names`` and ``serial_doubts`` find the pairs that a person must confirm.
+5. If the destination is a branch, ``missing_nodes`` skips the rows whose objects exist only on the default branch.
 
 ``enrichment`` matches ``update_only`` rows, which only add values to existing objects. ``declared`` handles the objects
 of a document or a revert, whose nodes are already known. ``skipped`` decides how a skipped row affects other objects,

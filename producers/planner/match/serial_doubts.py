@@ -5,8 +5,8 @@ number under the same name is an ordinary repair, and a new name with the same s
 match is in doubt if:
 
 * only the name ties the row to its object, and another object has the row's serial number;
-* only the name ties the row to another source's object, and both the serial number and a link, such as the site,
-  differ; or
+* only the name ties the row to an object that another source or an unreadable row describes, and both the serial
+  number and a link, such as the site, differ; or
 * only the id ties the row to its object, because the name and the serial number both differ. ``renames`` holds that
   like any rename by a reassigned id.
 """
@@ -25,10 +25,10 @@ def find_serial_doubts(context: PlanningContext, matches: Matches) -> list[Doubt
     doubts = []
     rows_by_serial: dict[tuple[str, str], dict[str, Row]] = defaultdict(dict)  # By kind and field, then by value.
     for row in matches.rows:
-        serials = _read_written_serials(row, matches.get_node(row))
+        node = matches.get_node(row)
+        serials = _read_written_serials(row, node)
         if not serials or not row.has_valid_identity:
             continue
-        node = matches.get_node(row)
         if node is not None and node.id in context.get_tracked_nodes(row.record):
             continue
         for name, serial in serials.items():
@@ -42,7 +42,9 @@ def find_serial_doubts(context: PlanningContext, matches: Matches) -> list[Doubt
         for row, holder in _pair_with_holders(context, matches, kind, name, rows):
             if not _are_told_apart(context, matches, row, holder):
                 doubts.append(_doubt_moved_serial(context, matches, row, holder, name))
-    return doubts
+
+    doubted = {record for doubt in doubts for record in doubt.records}
+    return doubts + [doubt for doubt in _iter_rejected_doubts(context, matches) if doubted.isdisjoint(doubt.records)]
 
 
 def suggests_other_hardware(context: PlanningContext, row: Row, node: NodeRecord, others: Sequence[NodeRecord]) -> bool:
@@ -70,6 +72,20 @@ def _is_known(context: PlanningContext, node: NodeRecord, name: str, serial: str
     """Return whether the source has stated a serial number for a node before, so that only Infrahub differs."""
     claim = context.claims.get_own_claim(node.id)
     return claim is not None and read_serial(claim.values.get(name)) == serial
+
+
+def _iter_rejected_doubts(context: PlanningContext, matches: Matches) -> Iterator[Doubt]:
+    """Yield a doubt for each row that still has a rejected serial number, even if the other evidence has gone.
+
+    The row still describes other hardware, so its further values and its ports are not for this object either.
+    """
+    for held in context.ledger.decisions.rejected:
+        row = matches.get_row(held.target)
+        if row is None or not held.is_doubted_match or held.change.action != "update":
+            continue
+        node = context.destination.nodes[held.target]
+        if have_same_serial(_read_written_serials(row, node), held.operation.field_values):
+            yield Doubt(f"the row {node.short_label} still has a serial number that was rejected", (row.record,))
 
 
 # The serial number of another object
