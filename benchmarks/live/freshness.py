@@ -60,7 +60,7 @@ async def _time_apply(app: Application, config_file: Path) -> tuple[float, float
 
     plan = await app.plan(config_file)
     with ExitStack() as patches:
-        for name in ("check_plan", "check_batch"):
+        for name in ("check_plan", "check_next"):
             patches.enter_context(patch.object(FreshnessMonitor, name, time_calls(getattr(FreshnessMonitor, name))))
         started = time.perf_counter()
         run = await app.apply(plan.run, expected_checksum=plan.plan_checksum)

@@ -105,7 +105,7 @@ class WriterSettings(WriterTimeouts):
         stop_poll_interval: How often a busy writer checks for a stop command. 0 checks before every operation.
         read_attempts: Attempts to read the destination, within one lease. If all fail, the command stays open.
         read_retry_wait: Delay between those attempts. It doubles each time.
-        freshness_batch_size: The number of operations that one freshness check covers during a run.
+        freshness_batch_size: The largest number of operations that one freshness check covers during a run.
         allow_unsafe_fsync: Accept a database without fsync. For tests only.
     """
 

@@ -44,8 +44,8 @@ class Policy(BaseModel):
     freshness: FreshnessMode | None = Field(
         default=None,
         description="How to check that the plan is up to date. `objects` checks whether the plan's objects have "
-        "changed in Infrahub since planning. `none` skips the check. The default is `objects` if the "
-        "plan recorded Infrahub's values.",
+        "changed in Infrahub since planning. `none` skips the check. The default is `objects`, which refuses the "
+        "updates of a plan that does not record Infrahub's old values.",
     )
     deliver: Delivery = Field(
         default="direct",

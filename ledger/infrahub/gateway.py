@@ -61,14 +61,18 @@ TransportFactory = Callable[[], httpx.AsyncBaseTransport]
 
 
 class DispatchGuard(Protocol):
-    """Blocks a request if the writer's lease is lost or about to end (G2)."""
+    """Blocks a request if the writer's lease is lost or about to end (G2), and a write that would overwrite an edit."""
+
+    async def before_write(self) -> None:
+        """Raise if a mutation must not be sent now. This may read the destination, and precedes :meth:`before_send`."""
+        ...
 
     def before_send(self, *, write: bool = True) -> None:
         """Raise if the request must not be sent now. ``write`` is False if it cannot change the destination."""
         ...
 
     async def wait_to_resend(self, seconds: float, *, write: bool) -> bool:
-        """Wait as a busy server has advised. Return False, perhaps early, if the request must not be sent again."""
+        """Wait before a request is sent again. Return False, perhaps early, if it must not be."""
         ...
 
 
@@ -279,10 +283,14 @@ class InfrahubGateway:
     async def write(self, mutation: str, variables: Mapping[str, Any]) -> Exchange:
         """Send a mutation and return the outcome of the last attempt, whether or not it succeeded."""
         sdk = self.load_sdk()
+
+        async def send() -> Mapping[str, Any]:
+            if self._guard is not None:
+                await self._guard.before_write()
+            return await sdk.execute(mutation, variables)
+
         try:
-            data = await self._retry(
-                lambda: sdk.execute(mutation, variables), when=lambda failed: failed.never_ran, write=True
-            )
+            data = await self._retry(send, when=lambda failed: failed.never_ran, write=True)
         except FailedExchange as failure:
             return failure.exchange
         return Exchange(RequestEnd.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
@@ -377,7 +385,7 @@ class InfrahubGateway:
         backoff = random.uniform(0, longest_backoff)  # noqa: S311 - jitter is no secret
         advised = parse_retry_after(exchange.headers, limit=MAX_ADVISED_WAIT)
         seconds = max(backoff, advised or 0)
-        if advised is not None and self._guard is not None:
+        if self._guard is not None and (write or advised is not None):
             return await self._guard.wait_to_resend(seconds, write=write)
         await asyncio.sleep(seconds)
         return True

@@ -192,6 +192,13 @@ class PlanArtifact:
             return None
         return read_observed_values(self.raw.iter_stored_coverage())
 
+    @property
+    def lacks_observed_values(self) -> bool:
+        """Whether the plan updates objects without saying which values it replaces, as other tools' plans do."""
+        if self.manifest.coverage is not None:
+            return False
+        return any(operation.action == "update" and operation.destination_id for operation in self.operations)
+
     def describe_origin(self, operation: PlannedOperation) -> str:
         """Return an operation's place in its document and the entries that it refers to, or "" if it has none."""
         if self.manifest.reverts is not None:

@@ -5,6 +5,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
+import pytest
+
 from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks, WriterProgress
@@ -29,6 +31,23 @@ class Clock:
 
     def clock_gettime(self, clock_id: int) -> float:
         return time.clock_gettime(clock_id) + self.offset
+
+
+@dataclass
+class CheckClock:
+    """The time by which freshness checks expire. It moves only when a test says so."""
+
+    now: float = 0.0
+
+    def advance(self, seconds: float) -> None:
+        self.now += seconds
+
+
+def install_check_clock(monkeypatch: pytest.MonkeyPatch) -> CheckClock:
+    clock = CheckClock()
+    for module in ("expiry", "monitor"):
+        monkeypatch.setattr(f"consumers.writer.admission.freshness.{module}.read_clock", lambda: clock.now)
+    return clock
 
 
 @dataclass(kw_only=True)

@@ -241,7 +241,7 @@ async def test_run_refused_midway_owns_its_writes_and_keeps_its_approval(lab: La
     run = await submit(lab, hosts(a="1", b="1", c="1", d="1"))
     stale = StalePlanError("Changed.", checked="note", expected="1", found="2", next_action="plan").findings
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(FreshnessMonitor, "check_batch", AsyncMock(return_value=stale))
+        patch.setattr(FreshnessMonitor, "check_next", AsyncMock(return_value=stale))
         assert await approve(lab, run) is ExitCode.STALE
     assert [item.created_by for item in (await lab.read_ownership()).objects.values()] == ["netbox"] * 3
     assert (await resume(lab, run), len((await lab.read_ownership()).objects)) == (ExitCode.DONE, 4)

@@ -16,6 +16,7 @@ from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.plans.operations import delete_nodes, executed_delete
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
+from tests.writer.harness import install_check_clock
 
 ALLOW = Policy(allow_deletes=True)
 DERIVED = ("CoreArtifact", "CoreGeneratorInstance")
@@ -217,3 +218,25 @@ async def test_delete_that_stops_after_the_instance_of_a_component_can_be_resume
 
     assert (await lab.resume(run.name, ALLOW)).exit_code is ExitCode.DONE
     assert (lab.count("LabHost"), find_ids(lab, *DERIVED)) == (1, others)
+
+
+@pytest.mark.rules("G5")
+@pytest.mark.parametrize("is_edited", [False, True])
+async def test_delete_is_checked_again_between_its_requests(
+    lab: Pipeline, monkeypatch: pytest.MonkeyPatch, is_edited: bool
+) -> None:
+    old = find_ids(lab, "LabHost")[0]
+    instance = lab.add("CoreGeneratorInstance", name="cabling", object=old)
+    run = lab.hand_made(delete_nodes(lab.sandbox.store.branches[lab.branch], old, instance))
+    clock = install_check_clock(monkeypatch)
+
+    def take_long() -> None:
+        clock.advance(2)
+        if is_edited:
+            lab.sandbox.store.update(old, {"serial": "typed"}, branch=lab.branch)
+
+    lab.sandbox.faults.add(FaultRule(kind="CoreGeneratorInstance", branch=lab.branch), before=take_long)
+    outcome = await lab.apply(run, policy=ALLOW)
+    assert outcome.exit_code is (ExitCode.STALE if is_edited else ExitCode.DONE)
+    assert (old in find_ids(lab, "LabHost")) == is_edited
+    assert lab.operation_events() == ["operation.unknown" if is_edited else "operation.applied"]

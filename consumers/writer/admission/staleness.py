@@ -20,7 +20,6 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 
-from consumers.writer.admission.freshness.observations import lacks_observed_values
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.text import format_count
@@ -92,7 +91,8 @@ async def check_staleness(
 async def _has_observed_values(plans: PlanQueries, binding_id: int, manifest: PlanManifest) -> bool:
     if manifest.coverage is not None:  # This spares reading the plan, unless another tool has made it.
         return True
-    return not lacks_observed_values(await plans.read(binding_id, manifest.run_id))
+    artifact = await plans.read(binding_id, manifest.run_id)
+    return not artifact.lacks_observed_values
 
 
 async def _check_since_start(

@@ -135,6 +135,9 @@ class Guard:
         self.waited_for.set()
         await self.marked.wait()
 
+    async def before_write(self) -> None:
+        pass
+
     def before_send(self, *, write: bool = True) -> None:
         self.calls += 1
         self.writes.append(write)

@@ -39,7 +39,7 @@ from scripts.servers.sandbox import JournalEntry
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.harness.real_writer import build_writer_settings
 from tests.support.ledgers.run_documents import read_body
-from tests.support.plans.committed import commit_of, in_order, save
+from tests.support.plans.committed import commit_of, in_order, save, with_default_freshness
 from tests.support.plans.planning import build_request, write_config
 from tests.support.servers.postgres import get_open_ledger, get_shared_dsns
 from tests.support.servers.sandbox import (
@@ -200,10 +200,12 @@ class Pipeline:
             return await self.writer().drain(run_id, actor="ada")
 
     async def resume(self, run_id: str, policy: Policy | None = None) -> RunOutcome:
-        """Resume a run and apply it."""
+        """Resume a run and apply it, by default with the freshness mode of the commit."""
         async with self.open_ledger() as ledger:
+            commit = await ledger.inbox.get_run_commit(self.binding_id, run_id)
+            policy = with_default_freshness(policy, commit and commit.policy.freshness)
             await ledger.inbox.submit_resume(
-                self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="", policy=policy or Policy()
+                self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="", policy=policy
             )
             return await self.writer().drain(run_id, actor="ada")
 

@@ -22,7 +22,7 @@ from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.sandbox import JournalEntry
 from tests.support.ledgers.run_documents import read_body
-from tests.support.plans.committed import CREATED_AT, SOURCE, commit_of, in_order, save
+from tests.support.plans.committed import CREATED_AT, SOURCE, commit_of, in_order, save, with_default_freshness
 from tests.support.servers.sandbox import SCHEMA_CACHE, RunningSandbox, build_settings_lookup, dump_store
 
 REAL_SCHEMA = ROOT / "examples/data/schema-api.json"
@@ -125,13 +125,14 @@ class WriterOnLedger:
         await self.ledger.inbox.submit_commit(await self.binding_id(), commit)
 
     async def resume(self, run_id: str, policy: Policy | None = None) -> None:
-        """Submit a resume command."""
+        """Submit a resume command, by default with the freshness mode of the commit."""
+        commit = await self.ledger.inbox.get_run_commit(await self.binding_id(), run_id)
         await self.ledger.inbox.submit_resume(
             await self.binding_id(),
             run_id=run_id,
             principal=Principal(name="grace"),
             reason="looked at it",
-            policy=policy or Policy(),
+            policy=with_default_freshness(policy, commit and commit.policy.freshness),
         )
 
     async def stop(self, run_id: str) -> None:

@@ -6,11 +6,11 @@ from pathlib import Path
 from typing import Any
 
 from ledger.core.binding import DestinationBinding
-from ledger.events.commit import PlanCommit, Policy, commit_id
+from ledger.events.commit import FreshnessMode, PlanCommit, Policy, commit_id
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.manifest import PlanHeader, SourceRevision
 from ledger.plan.model import PlannedOperation
-from ledger.plan.read import read_raw_artifact
+from ledger.plan.read import parse_artifact, read_raw_artifact
 from ledger.plan.write import write_plan_artifact
 from tests.support.plans.operations import create, delete, update
 
@@ -95,6 +95,12 @@ def save(
     return run_dir
 
 
+def with_default_freshness(policy: Policy | None, mode: FreshnessMode | None) -> Policy:
+    """Return a policy with this freshness mode, unless the policy sets one."""
+    policy = policy or Policy()
+    return policy if "freshness" in policy.model_fields_set else policy.model_copy(update={"freshness": mode})
+
+
 def commit_of(
     root: Path,
     run_dir: Path,
@@ -104,11 +110,13 @@ def commit_of(
     ledger_position: int | None = 0,
     **changes: Any,
 ) -> PlanCommit:
-    """Return the commit of a saved plan. ``changes`` overrides its fields."""
-    from ledger.plan.read import parse_artifact
+    """Return the commit of a saved plan. ``changes`` overrides its fields.
 
+    A plan without coverage has no old values. Unless ``policy`` sets a freshness mode, it gets the mode ``none``.
+    """
     raw = read_raw_artifact(run_dir)
     manifest = parse_artifact(raw).manifest
+    policy = with_default_freshness(policy, "none" if manifest.coverage is None else None)
     fields: dict[str, Any] = {
         "commit_id": commit_id(manifest.run_id, manifest.plan_checksum),
         "run_id": manifest.run_id,
@@ -122,7 +130,7 @@ def commit_of(
         "artifact": run_dir.relative_to(root).as_posix(),
         "ledger_position": ledger_position,
         "actor": "ada",
-        "policy": policy or Policy(),
+        "policy": policy,
         "committed_at": "2026-11-29T18:05:00.000000+00:00",
     }
     return PlanCommit(**(fields | changes))

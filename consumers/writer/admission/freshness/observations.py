@@ -16,13 +16,6 @@ from ledger.plan.model import collect_removed
 from ledger.plan.read import PlanArtifact
 
 
-def lacks_observed_values(artifact: PlanArtifact) -> bool:
-    """Return whether a plan updates objects without saying which values it replaces, as other tools' plans do."""
-    if artifact.manifest.coverage is not None:
-        return False
-    return any(operation.action == "update" and operation.destination_id for operation in artifact.operations)
-
-
 class Observations:
     """The existing nodes that a plan changes.
 
