@@ -74,7 +74,9 @@ jobs:
         with:
           python-version: "3.14"
       - run: pipx install --python python3.14 "$PACKAGE"
-      # This plans again, because Infrahub and main may have changed since the review. Deletes wait for a decision.
+      # This plans again, because Infrahub and main may have changed since the review. Deletes wait for a decision,
+      # and so do changes that overwrite manual edits. If Infrahub must mirror the document, add --overwrite-edits here
+      # and to the plan above.
       # If Infrahub refuses one write, --continue-on-error applies the others before the job fails.
       # Without --on-conflict fail, the job would pass although a value that another source owns was not written.
       - name: Apply the merged document

@@ -109,6 +109,25 @@ class LiveBranch:
         """Return the ``data`` of a request to this branch that must succeed."""
         return self.infrahub.query(query, variables, branch=self.name)
 
+    def call_api(self, path: str, body: Any = None) -> Any:
+        """Return the answer of the REST API to a request for this branch that must succeed."""
+        response = httpx.request(
+            "GET" if body is None else "POST",
+            f"{self.url}/api/{path}",
+            params={"branch": self.name},
+            json=body,
+            headers={"X-INFRAHUB-KEY": self.token},
+            trust_env=False,
+            timeout=900,
+            verify=TLS_CONTEXT,
+        )
+        assert response.is_success, response.text
+        return response.json()
+
+    def load_schema(self, nodes: list[dict[str, Any]]) -> None:
+        """Add or change some kinds on this branch."""
+        self.call_api("schema/load", {"schemas": [{"version": "1.0", "nodes": nodes}]})
+
     def discard(self) -> None:
         """Delete the branch. This takes seconds, so it is skipped on a disposable server."""
         if not self.infrahub.is_disposable:

@@ -4,11 +4,10 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
-import httpx
 import pytest
 import yaml
 
-from tests.live.infrahub import TLS_CONTEXT, LiveBranch, LiveInfrahub
+from tests.live.infrahub import LiveBranch, LiveInfrahub
 from tests.live.program import LiveProgram
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
@@ -40,30 +39,11 @@ SCHEMA = """
 """
 
 
-def call_api(branch: LiveBranch, path: str, body: Any = None) -> Any:
-    response = httpx.request(
-        "GET" if body is None else "POST",
-        f"{branch.url}/api/{path}",
-        params={"branch": branch.name},
-        json=body,
-        headers={"X-INFRAHUB-KEY": branch.token},
-        trust_env=False,
-        timeout=900,
-        verify=TLS_CONTEXT,
-    )
-    assert response.is_success, response.text
-    return response.json()
-
-
-def load_schema(branch: LiveBranch, nodes: list[dict[str, Any]]) -> None:
-    call_api(branch, "schema/load", {"schemas": [{"version": "1.0", "nodes": nodes}]})
-
-
 @pytest.fixture(scope="module")
 def live_branch(live_infrahub: LiveInfrahub) -> Iterator[LiveBranch]:
     """Yield one branch for the whole module, because loading a schema is slow."""
     branch = live_infrahub.new_branch()
-    load_schema(branch, yaml.safe_load(SCHEMA))
+    branch.load_schema(yaml.safe_load(SCHEMA))
     yield branch
     branch.discard()
 
@@ -182,10 +162,10 @@ def test_group_with_a_derived_label_is_reverted(live_program: LiveProgram) -> No
 
 def test_owner_keeps_an_attribute_that_is_renamed(live_program: LiveProgram) -> None:
     sync_rows(live_program, "inventory", ShedPatch=[{"name": "owned", "note": "from inventory"}])
-    kind = call_api(live_program.branch, "schema/ShedPatch")
+    kind = live_program.branch.call_api("schema/ShedPatch")
     (note,) = (attribute for attribute in kind["attributes"] if attribute["name"] == "note")
     remark = {"id": note["id"], "name": "remark", "kind": "Text", "optional": True}
-    load_schema(live_program.branch, [{"id": kind["id"], "namespace": "Shed", "name": "Patch", "attributes": [remark]}])
+    live_program.branch.load_schema([{"id": kind["id"], "namespace": "Shed", "name": "Patch", "attributes": [remark]}])
 
     second = sync_rows(live_program, "second", ShedPatch=[{"name": "owned", "remark": "from second"}])
     assert second["plan"]["conflicts"] == {"open": 1}
