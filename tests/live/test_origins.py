@@ -51,14 +51,18 @@ def live_branch(live_infrahub: LiveInfrahub) -> Iterator[LiveBranch]:
         f'name: {{value: "{branch.name}"}}, node: {{value: "IpamRole"}}, node_attribute: {{value: "weight"}}, '
         "start_range: {value: 100}, end_range: {value: 199}",
     )
-    profile = mutate(branch, "ProfileBarnHostCreate", 'profile_name: {value: "p"}, password: {value: "inherited"}')
+    profile = mutate(
+        branch, "ProfileBarnHostCreate", 'profile_name: {value: "secrets"}, password: {value: "inherited"}'
+    )
     mutate(branch, "ProfileBarnHostCreate", 'profile_name: {value: "other"}')
     mutate(
-        branch, "TemplateIpamRoleCreate", f'template_name: {{value: "r"}}, weight_from_resource_pool: {{id: "{pool}"}}'
+        branch,
+        "TemplateIpamRoleCreate",
+        f'template_name: {{value: "numbered"}}, weight_from_resource_pool: {{id: "{pool}"}}',
     )
-    host = f'template_name: {{value: "t"}}, note: {{value: "copied"}}, profiles: [{{id: "{profile}"}}]'
+    host = f'template_name: {{value: "edge"}}, note: {{value: "copied"}}, profiles: [{{id: "{profile}"}}]'
     template = mutate(branch, "TemplateBarnHostCreate", host)
-    port = 'template_name: {value: "t-e1"}, name: {value: "e1"}, note: {value: "copied"}'
+    port = 'template_name: {value: "edge-e1"}, name: {value: "e1"}, note: {value: "copied"}'
     mutate(branch, "TemplateBarnPortCreate", f'{port}, host: {{id: "{template}"}}')
     yield branch
     branch.query(f'mutation {{ CoreNumberPoolDelete(data: {{id: "{pool}"}}) {{ ok }} }}')  # All branches share it.
@@ -77,7 +81,7 @@ def list_causes(program: LiveProgram, *operations: dict[str, Any]) -> list[str]:
 
 
 def create_host(program: LiveProgram, name: str) -> None:
-    host = {"@type": "upsert", "object": "BarnHost", "value": {"h": {"name": name, "object_template": "t"}}}
+    host = {"@type": "upsert", "object": "BarnHost", "value": {"h": {"name": name, "object_template": "edge"}}}
     program.run("sync", "--yes", *write_document(program, host))
 
 
@@ -129,7 +133,7 @@ def test_number_from_a_pool_is_entered_only_once_it_is_overridden(live_program: 
     def role(**fields: Any) -> dict[str, Any]:
         return {"@type": "upsert", "object": "IpamRole", "value": {"r": {"name": "pooled", **fields}}}
 
-    live_program.run("sync", "--yes", *write_document(live_program, role(object_template="r")))
+    live_program.run("sync", "--yes", *write_document(live_program, role(object_template="numbered")))
     assert list_causes(live_program, role(weight=5)) == []
 
     mutate(live_program.branch, "IpamRoleUpdate", 'hfid: ["pooled"], weight: {value: 150}')
