@@ -7,6 +7,7 @@ The classification uses only the relationships in the schema, and never the name
   device also deletes the port.
 * An object such as that device *has components* if one of its relationships is of the kind ``Component``, or cascades
   deletes.
+* A *simple* component, such as a port, contains no further components. A virtual machine with its interfaces does.
 * A *standalone* object, such as an IP address or a cable, is not a component and has no components. A link from a
   standalone object to a port or a device is called an *assignment*.
 * A *cable* is a standalone object whose only purpose is to connect ports. A cable has a list of ports, and each port
@@ -29,6 +30,7 @@ class Composition:
         self._schema = schema
         self.is_component = cache(self._is_component)
         self.has_components = cache(self._has_components)
+        self.is_simple_component = cache(self._is_simple_component)
         self._is_cable = cache(self._connects_ports)
 
     def is_assignment(self, link: Link) -> bool:
@@ -50,6 +52,19 @@ class Composition:
         if end.cardinality == "one":
             return self.is_part_of_peer(link)
         return self.is_cable_end(link)
+
+    def stays_with_peer(self, link: Link) -> bool:
+        """Return whether a link leads from a port to its declared parent, or from a cable or an address to a port.
+
+        This is narrower than :meth:`leads_to_whole`. A switch does not stay with its site or its type.
+        """
+        if not self.is_component(link.holder.kind):
+            return self.is_simple_component(link.peer.kind) and self.leads_to_whole(link)
+        if not self.is_simple_component(link.holder.kind) or not self.is_part_of_peer(link):
+            return False
+        end = self._schema.kinds[link.holder.kind].relationships[link.field]
+        reverse = self._schema.find_reverse(end, link.peer.kind)
+        return end.kind == "Parent" or (reverse is not None and _lists_components(reverse))
 
     def is_cable_end(self, link: Link) -> bool:
         """Return whether a link leads from a cable to a port. The number of its ends does not matter."""
@@ -123,7 +138,16 @@ class Composition:
         definition = self._schema.node(kind)
         if definition is None:
             return False
-        for end in definition.relationships.values():
-            if (end.kind == "Component" or end.on_delete == "cascade") and end.peer not in DERIVED_KINDS:
-                return True
-        return False
+        return any(map(_lists_components, definition.relationships.values()))
+
+    def _is_simple_component(self, kind: str) -> bool:
+        if not self.is_component(kind):
+            return False
+        for end in self._schema.kinds[kind].relationships.values():
+            if _lists_components(end) and any(map(self.is_component, self._schema.concrete_kinds(end.peer))):
+                return False
+        return True
+
+
+def _lists_components(end: Relationship) -> bool:
+    return (end.kind == "Component" or end.on_delete == "cascade") and end.peer not in DERIVED_KINDS

@@ -189,7 +189,7 @@ class Omissions(BaseModel):
     adopted_objects: int = Field(
         default=0,
         description="The number of objects that have left the source, but are not deleted because they are"
-        " adopted: they were in Infrahub before a source first synced them.",
+        " adopted (in Infrahub before a source first synced them), or stay with an adopted object.",
     )
     unpruned_objects: int = Field(
         default=0,

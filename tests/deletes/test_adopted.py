@@ -107,7 +107,9 @@ async def test_manual_sync_inherits_the_setting_with_prune_and_holds_an_exempt_k
     declare(net, '{ deletes = { except = ["LabCable"] } }')
     net.delete("patch", hold=False)
     net.write()
-    assert "1 adopted object" in net.cli.expect(ExitCode.DONE, "sync", "net", "--yes", "--prune")
+    assert "Left alone: 1 object that the source no longer has" in net.cli.expect(
+        ExitCode.DONE, "sync", "net", "--yes", "--prune"
+    )
     net.cli.expect(ExitCode.DONE, "sync", "net", "--yes", "--no-prune")
 
     plan = net.cli.read(ExitCode.DONE, "plan", "net")

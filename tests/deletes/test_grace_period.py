@@ -121,6 +121,16 @@ async def test_sync_is_idle_and_in_sync_until_the_period_ends(net: Network, cont
     assert (net.read(), (await get_sync(context, "net")).grace.count) == ({}, 0)
 
 
+async def test_port_that_has_left_before_its_device_waits_for_the_period_of_the_device(net: Network) -> None:
+    await net.sync("d1 p1@d1")
+    await net.sync("d1")
+    await net.sync("", after=5)
+    await net.sync("", after=3)
+    assert net.read().keys() == {"d1", "p1"}
+    await net.sync("", after=5)
+    assert net.read() == {}
+
+
 async def test_object_that_a_restore_brings_back_gets_a_new_period(net: Network) -> None:
     await net.sync("d1 d2")
     await net.sync("d2")

@@ -114,7 +114,7 @@ def test_producer_counts_adopted_objects_or_asks_about_them(service: Service, re
     remote.sync()
     remote.source(*make_tags("ab"))
     remote.sync("--prune")
-    assert "1 adopted object" in remote.expect(0, "status")
+    assert "Left alone: 1 object that the source no longer has" in remote.expect(0, "status")
 
     remote.declare(
         "[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true", "prune_adopted = true"

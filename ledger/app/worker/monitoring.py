@@ -148,7 +148,7 @@ METRICS = {
     "sync_adopted_objects": MetricType(
         "gauge",
         (*_BINDING, "sync"),
-        "Adopted objects (in Infrahub before their first sync) that have left the source, but are not pruned.",
+        "Adopted objects (in Infrahub before their first sync) and their parts that have left the source, but stay.",
     ),
     "sync_unpruned_objects": MetricType(
         "gauge", (*_BINDING, "sync"), "Objects that have left the source, and stay because the sync does not prune."

@@ -16,14 +16,10 @@ The grace period cannot start at the time of planning. A plan must not contain t
 must always produce the same plan (A77).
 """
 
-from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
-from ledger.infrahub.cascades import DeleteGraph
 from ledger.plan.coverage import AFTER_RELEASE
 from ledger.plan.grace import compute_due_date, format_due_date
-from producers.planner.deletes.containment import find_parts
-from producers.planner.deletes.plan import DeletePlan
 from producers.planner.model import PlanningContext
 
 DueDates = Mapping[str, str]
@@ -52,23 +48,4 @@ def find_due_dates(context: PlanningContext, node_ids: Iterable[str]) -> dict[st
         due_at = compute_due_date(released_at, period)
         if releases.read_at < due_at:
             dates[node_id] = format_due_date(due_at)
-    return dates
-
-
-def inherit_due_dates(graph: DeleteGraph, plan: DeletePlan, in_grace: DueDates) -> dict[str, str]:
-    """Return for each blocked delete the latest due date among its direct and indirect blockers, if there is one."""
-    blocks: dict[str, set[str]] = defaultdict(set)
-    for root, blockers in plan.blockers.items():
-        for blocker in blockers:
-            blocks[blocker].add(root)
-    for root, parts in find_parts(graph, plan.blocked).items():
-        blocks[root].update(parts)  # A blocked object stays whole.
-
-    dates: dict[str, str] = {}
-    for node_id in sorted(in_grace, key=in_grace.__getitem__, reverse=True):
-        pending = [node_id]
-        while pending:
-            reached = [root for root in blocks[pending.pop()] if root not in dates]
-            dates.update(dict.fromkeys(reached, in_grace[node_id]))
-            pending += reached
     return dates

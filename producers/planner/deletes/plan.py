@@ -31,6 +31,7 @@ from producers.planner.deletes.containment import find_parts
 from producers.planner.extract.destination import DestinationSide
 from producers.planner.model import Dependency, Draft, PlanningContext
 from producers.planner.problems import RootCause, get_blocked_delete_cause
+from producers.planner.reasons import Why
 from producers.planner.typed_secrets import is_typed_secret
 from producers.planner.writes.links import is_required_by_peer
 from producers.planner.writes.operations import list_operation_dependencies
@@ -58,6 +59,7 @@ class DeletePlan:
         dependencies: The prerequisites, as dependencies between changes.
         blockers: For each blocked root, the objects that stay although they are in its cascade or refer to it.
         postponed: The due date of each node whose delete only waits for a grace period. It is not ``blocked``.
+        spared: Why some candidates stay with another object, without a problem of their own. They are not ``blocked``.
         early_by_write: The nodes whose grace periods each write cuts short.
     """
 
@@ -70,6 +72,7 @@ class DeletePlan:
     dependencies: Sequence[Dependency] = ()
     blockers: Mapping[str, Set[str]] = field(default_factory=dict)
     postponed: Mapping[str, str] = field(default_factory=dict)
+    spared: Mapping[str, Why] = field(default_factory=dict)
     early_by_write: Mapping[Draft, Set[str]] = field(default_factory=dict)
 
 

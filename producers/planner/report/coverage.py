@@ -76,6 +76,7 @@ def build_coverage(
         keep = ordered.kept_blocked.get(blocked.destination_id or "")
         lines.append(blocked if keep is None else _mark_kept(blocked, keep))
     lines += _cover_postponed_deletes(context, ordered.delete_plan)
+    lines += _cover_spared_nodes(context, ordered.delete_plan)
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
     return lines, unchanged
@@ -178,6 +179,20 @@ def _cover_postponed_deletes(context: PlanningContext, plan: DeletePlan) -> Iter
             reason=f"it will be deleted when its grace period ends {when}, unless its row returns",
             disposition="left_alone",
             due_at=due_at,
+            providers=context.providers,
+        )
+
+
+def _cover_spared_nodes(context: PlanningContext, plan: DeletePlan) -> Iterator[CoverageLine]:
+    for node_id, why in plan.spared.items():
+        node = context.destination.nodes[node_id]
+        yield CoverageLine(
+            kind=node.kind,
+            identity=node.identity or {DESTINATION_ID: node_id},
+            action="skip",
+            destination_id=NodeId(node_id),
+            reason=f"it stays, because {why.clause}",
+            disposition="left_alone",
             providers=context.providers,
         )
 

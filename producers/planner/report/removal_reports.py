@@ -90,7 +90,8 @@ REPORTS: Mapping[Reason, Report] = {
     ),
     Reason.NO_OWN_KEY: Report(Channel.PRUNING_WARNING, "To retire an object, delete it in Infrahub."),
     Reason.OTHER_SOURCE: Report(
-        Channel.PRUNING_WARNING, "To retire an object, prune the source that had it last, or delete it in Infrahub."
+        Channel.PRUNING_WARNING,
+        "To retire an object, remove it from every source and prune them, or delete it in Infrahub.",
     ),
     Reason.NOT_PRUNING: Report(Channel.COUNT),
     Reason.ADOPTED: Report(Channel.COUNT),
