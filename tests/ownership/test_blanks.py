@@ -245,14 +245,14 @@ async def test_what_an_adopted_object_had_is_an_edit_where_the_source_has_nothin
     place, tag = lab.pipeline.add("LabCampus", name="ams"), lab.pipeline.add("LabTag", name="red")
     lab.pipeline.add("LabHost", name="h", note="mine", community="mine", mtu=1, place=place, tags=[tag])
     inventory = host(note="", community=None, mtu=2, place=None, tags=[])
-    run = await lab.plan("netbox", inventory, **on_drift(policy))
+    run = await lab.plan("netbox", inventory, overwrite_edits=True, **on_drift(policy))
 
     (update,) = operations(run.held or run)
     erased = {"note", "community", "place", "tags"} if policy == "overwrite" else set()
     assert update.field_values.keys() == {"name", "mtu", *erased}
     assert run.held_part is None
     if policy != "overwrite":
-        await lab.sync("netbox", inventory, **on_drift(policy))
+        await lab.sync("netbox", inventory, overwrite_edits=True, **on_drift(policy))
         assert (lab.find("h").values["note"], lab.get_peers("h", "place")) == ("mine", {"ams"})
 
 

@@ -3,6 +3,7 @@
 import gc
 import json
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -19,8 +20,12 @@ from producers.planner.result import Plan
 from producers.planner.run import reduce_gc_frequency
 from producers.run_directory import read_run_record
 from tests.support.fakes.reader import FakeDestination
+from tests.support.plans import planning
 from tests.support.plans.artifacts import read_coverage
-from tests.support.plans.planning import Rows, entry, mapped, operations, plan, write_config
+from tests.support.plans.planning import Rows, entry, mapped, operations, write_config
+
+plan = partial(planning.plan, overwrite_edits=True)
+"""The destination has values that no source has supplied, and these tests are not about the question on them."""
 
 TAGS = entry(
     "BuiltinTag",

@@ -52,7 +52,7 @@ async def observe(folder: Path, **numbers: int) -> PlanningContext:
         mapping=mapping,
         destination=destination,
         claims=ClaimIndex("cells", Ownership(), mapping, destination),
-        options=PlanOptions(),
+        options=PlanOptions(overwrite_edits=True),  # No source has supplied the numbers.
         providers=Providers(source="jsonl", destination="infrahub"),
         progress=lambda *_: None,
         is_sync=True,

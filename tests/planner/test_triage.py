@@ -41,5 +41,5 @@ async def test_change_has_the_holds_of_both_a_guard_and_a_rule(tmp_path: Path) -
 
 
 async def test_selected_change_brings_only_what_it_needs(tmp_path: Path) -> None:
-    context = replace(await observe(tmp_path, a=1), options=PlanOptions(only=["b"]))
+    context = replace(await observe(tmp_path, a=1), options=PlanOptions(only=["b"], overwrite_edits=True))
     assert triage(context, tmp_path, {"a": 2, "b": 1, "c": 3}) == [{"a": [], "b": []}]
