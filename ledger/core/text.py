@@ -45,19 +45,12 @@ def escape_text(text: str) -> str:
     """Replace control and invisible characters with Unicode escapes."""
     if text.isascii() and text.isprintable():
         return text
-    escapes = {ord(char): _escape_char(char) for char in set(text) if _is_invisible(char)}
+    escapes = {ord(char): _escape_char(char) for char in set(text) if is_invisible(char)}
     return text.translate(escapes)
 
 
-def normalise_appearance(text: str) -> str:
-    """Normalise text so that texts that look alike compare equal: visible characters in NFKC, with single spaces."""
-    if not (text.isascii() and text.isprintable()):
-        text = "".join(char for char in text if char.isspace() or not _is_invisible(char))
-        text = unicodedata.normalize("NFKC", text)
-    return " ".join(text.split())
-
-
-def _is_invisible(char: str) -> bool:
+def is_invisible(char: str) -> bool:
+    """Return whether a character shows nothing. The plain space does not count."""
     return char != " " and (unicodedata.category(char) in _INVISIBLE_CATEGORIES or char in _BLANK_CHARS)
 
 
@@ -110,7 +103,7 @@ def escape_json(text: str) -> str:
 
 def _escape_json_char(match: re.Match[str]) -> str:
     char = match.group()
-    return json.dumps(char).strip('"') if _is_invisible(char) else char
+    return json.dumps(char).strip('"') if is_invisible(char) else char
 
 
 _MIN_SIMILARITY = 0.75

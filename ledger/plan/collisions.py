@@ -16,14 +16,13 @@ The parts of a key are compared in the same way as in Infrahub:
 * An object's key is not compared if it contains an unknown value or an empty relationship.
 """
 
-from collections import defaultdict
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
 from ledger.core.schema import TEMPLATE_FIELD, Attribute, DestinationSchema, KeyPath, Kind
-from ledger.core.text import join_examples, normalise_appearance
-from ledger.plan.canonical import canonical_json_bytes, canonical_json_text, identity_bytes
+from ledger.core.text import join_examples
+from ledger.plan.canonical import canonical_json_bytes, identity_bytes
 from ledger.plan.describe import SecretFields, format_objects, is_reference
 from ledger.plan.errors import DestinationIdentityCollisionError
 from ledger.plan.keys import expand_computed_parts
@@ -82,7 +81,6 @@ class CollisionIndex:
         self._schema = schema
         self._rules_by_kind: dict[str, tuple[_Rule, ...]] = {}
         self._rules: dict[tuple[str, frozenset[str]], _Rule] = {}
-        self._lookalikes: dict[tuple[str, str], list[_Object]] = defaultdict(list)  # By kind and folded name.
         self._peers: dict[bytes, bytes] = {}  # The normalised encoding of each peer, by its encoding as given.
         self._created_kinds: set[str] = set()
         self._create_rules: set[_Rule] = set()
@@ -118,20 +116,16 @@ class CollisionIndex:
             key = self._build_key(definition, rule, attributes, peers, origin)
             if key is not None:
                 rule.objects.setdefault(key, []).append(item)
-        folded_names = {self._fold_identity(identity), self._fold_hfid(definition, attributes, peers)}
-        for name in folded_names:
-            if name:
-                self._lookalikes[kind, name].append(item)
 
     def can_collide(self, kind: str) -> bool:
-        """Return whether objects of ``kind`` could collide with or resemble a create that was added.
+        """Return whether objects of ``kind`` could collide with a create that was added.
 
         If not, the caller does not need to add them. Add all creates before asking.
         """
         definition = self._schema.node(kind)
         if definition is None:
             return False
-        return kind in self._created_kinds or not self._create_rules.isdisjoint(self._get_rules(definition))
+        return not self._create_rules.isdisjoint(self._get_rules(definition))
 
     def add_operation(self, operation: PlannedOperation) -> None:
         """Add the object of an operation, unless an executed delete frees its key.
@@ -153,27 +147,6 @@ class CollisionIndex:
                     collision.rules.append(rule)
         errors = [self._collision_error(collision) for collision in collisions.values()]
         return sorted(errors, key=lambda error: (error.checked, error.found))
-
-    def find_near_misses(self, ignored: Container[bytes] = ()) -> list[str]:
-        """Return a warning for each kind with distinct objects that look alike, at least one of which is being created.
-
-        Such identities differ only in case, Unicode composition, invisible characters or a peer. ``ignored`` has the
-        ``identity_bytes`` of objects that will not be created after all, or that another warning names.
-        """
-        groups: dict[str, set[str]] = defaultdict(set)
-        for (kind, _), objects in self._lookalikes.items():
-            if len(objects) < 2:
-                continue
-            distinct = {identity_bytes(item.kind, item.identity): item for item in objects}
-            remaining = [distinct[key] for key in sorted(distinct) if key not in ignored]
-            if len(remaining) > 1 and any(item.origin == "create" for item in remaining):
-                labels = self._format_objects(remaining)
-                groups[kind].add(f"{len(remaining)} {kind} objects look alike but will stay separate: {labels}")
-        warnings = []
-        for _, texts in sorted(groups.items()):
-            more = f" ({len(texts) - 1:,} more like this)" if len(texts) > 1 else ""
-            warnings.append(min(texts) + more)
-        return warnings
 
     def _get_rules(self, kind: Kind) -> tuple[_Rule, ...]:
         if kind.kind not in self._rules_by_kind:
@@ -230,31 +203,6 @@ class CollisionIndex:
             identity = normalise_peer_identity(self._schema, peer["peer_kind"], peer["identity"])
             self._peers[cache_key] = canonical_json_bytes([peer["peer_kind"], identity])
         return self._peers[cache_key]
-
-    def _fold_hfid(
-        self, kind: Kind, attributes: Mapping[str, Any], peers: Mapping[str, Mapping[str, Any] | None]
-    ) -> str:
-        """Return the folded human-friendly id if it crosses a relationship, or else an empty string."""
-        if not any(path.relationship for path in kind.human_friendly_id):
-            return ""
-        parts = []
-        for path in kind.human_friendly_id:
-            values = attributes
-            if path.relationship is not None:
-                peer = peers.get(path.relationship)
-                values = peer["identity"] if peer else {}
-            if path.attribute is None or path.attribute not in values:
-                return ""
-            parts.append(self._fold_value(values[path.attribute]))
-        return "\x00".join(parts)
-
-    def _fold_identity(self, identity: Mapping[str, Any]) -> str:
-        return "\x00".join([f"{name}={self._fold_value(identity[name])}" for name in sorted(identity)])
-
-    def _fold_value(self, value: Any) -> str:
-        if isinstance(value, str):
-            return normalise_appearance(normalise_appearance(value).casefold())  # Folding can decompose a letter.
-        return f"({self._fold_identity(value['identity'])})" if is_reference(value) else canonical_json_text(value)
 
     def _collision_error(self, collision: _Collision) -> DestinationIdentityCollisionError:
         objects, rules = collision.objects, collision.rules

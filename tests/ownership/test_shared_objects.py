@@ -55,11 +55,16 @@ async def test_whole_key_counts_and_children_wait_with_their_parent(lab: Lab) ->
     assert list_held(run) == {"ETH0", "C", "eth2"}
 
 
-async def test_objects_of_the_same_source_or_of_none_may_differ_in_case(lab: Lab) -> None:
+async def test_system_tells_its_own_objects_apart_but_not_those_of_a_person(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="manual")
     await lab.sync("cmdb", hosts("other"))
     await lab.sync("netbox", hosts("a"))
-    assert list_held(await lab.plan("netbox", hosts("a", "A", "b", "B", "MANUAL"))) == set()
+    assert list_held(await lab.plan("netbox", hosts("a", "A", "b", "B", "MANUAL"))) == {"MANUAL"}
+
+
+async def test_system_tells_apart_two_of_its_objects_although_another_source_has_one(lab: Lab) -> None:
+    await lab.sync("cmdb", hosts("a"))
+    assert list_held(await lab.plan("netbox", hosts("a", "A"))) == set()
 
 
 # Dropped objects

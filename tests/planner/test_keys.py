@@ -95,9 +95,6 @@ async def test_identifiers_must_cover_a_key_that_the_plan_can_write(
 async def test_unusual_values_are_keys_and_a_repeated_create_finds_them(pipeline: Pipeline) -> None:
     texts = ["caf\u00e9", "the\u0301", " padded ", "\u200b", "a\u2028b", "0", "None", "x" * 1000, "X", "x"]
     rows: Rows = {"tags": [{"name": text} for text in texts], "units": [{"number": 0, "live": False}]}
-    warnings = (await pipeline.plan(rows, [TAGS, UNITS])).warnings
-    assert any("objects look alike but will stay separate" in warning for warning in warnings)
-
     planned = await pipeline.converge(rows, [TAGS, UNITS])
     assert (await pipeline.apply(pipeline.hand_made(*planned))).exit_code is ExitCode.DONE
     assert (pipeline.count("LabTag"), pipeline.count("LabUnit")) == (len(texts), 1)

@@ -17,6 +17,7 @@ from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import UniqueId
 from producers.planner.match.matcher import match_rows
 from producers.planner.match.references import resolve_references
+from producers.planner.match.similar_keys import hold_similar_keys
 from producers.planner.model import Matches, PlanningContext
 from producers.planner.order.changes import order_changes
 from producers.planner.ownership.resolution import resolve_ownership
@@ -93,7 +94,7 @@ async def test_row_matches_by_its_key_before_another_unique_value(tmp_path: Path
 async def test_matching_holds_a_lookalike_key_without_skipping_its_row(tmp_path: Path) -> None:
     context, problems = await observe(tmp_path, a=1), Problems()
     lookalike, other = build_records(context, {"a ": 2, "b": 3})
-    holds = match(context, [lookalike, other], problems).holds
+    holds = hold_similar_keys(context, match(context, [lookalike, other], problems))
     assert {record: hold.cause for record, hold in holds.writes.items()} == {lookalike: "similar_key"}
     assert holds.deletes.keys() == context.destination.nodes.keys()
     assert not problems.is_skipped(lookalike)

@@ -103,10 +103,6 @@ def test_can_collide_covers_kinds_sharing_a_rule() -> None:
     reached = index(create("Tenant", {"name": "a"}, {"serial": "s1"}), rack("update", "R1", "A"))
     assert [name for name in (*SCHEMA.kinds, "Unheard") if reached.can_collide(name)] == ["Tenant", "Provider"]
     assert not any(map(index(rack("update", "R1", "A")).can_collide, SCHEMA.kinds))
-    keyless = kind("Note", attributes=[NAME])  # Near misses also apply to kinds without a key.
-    objects = CollisionIndex(schema(keyless))
-    objects.add_operation(create("Note", {"name": "a"}))
-    assert objects.can_collide("Note")
 
 
 @pytest.mark.rules("P61")
@@ -164,10 +160,9 @@ def test_crossing_parts_are_compared_by_the_peers_identity() -> None:
     assert error.expected.count("device") == 1
 
 
-def test_similar_peers_only_warn() -> None:
+def test_similar_peers_do_not_collide() -> None:
     objects = index(port({"name": "sw1", "site": "A"}), port({"name": "sw1", "site": "B"}))
     assert objects.find_collisions() == []
-    assert len(objects.find_near_misses()) == 1
 
 
 def test_rule_is_skipped_without_peer() -> None:
@@ -227,31 +222,10 @@ def test_secret_in_an_identity_is_not_shown() -> None:
     assert "(sensitive)" in str(error)
 
 
-class TestNearMisses:
-    @pytest.mark.parametrize(
-        ("one", "other"),
-        [
-            ("Flex system", "Flex System"),
-            ("é", "e\u0301"),
-            ("rack", "ra\u200bck"),
-            ("STRASSE", "straße"),
-        ],
-    )
-    def test_similar_identities_only_warn(self, one: str, other: str) -> None:
-        objects = index(
-            create("Tenant", {"name": one}, {"serial": "1"}), create("Tenant", {"name": other}, {"serial": "2"})
-        )
-        assert objects.find_collisions() == []
-        (warning,) = objects.find_near_misses()
-        assert "2 Tenant objects look alike" in warning
-
-    def test_distinct_or_existing_objects_do_not_warn(self) -> None:
-        apart = index(create("Tenant", {"name": "Extreme"}), create("Tenant", {"name": "Extreme Networks"}))
-        assert apart.find_near_misses() == []
-        existing = CollisionIndex(SCHEMA)
-        for name in ("a", "A"):
-            existing.add("Tenant", {"name": name}, {"name": name}, {}, "unchanged")
-        assert existing.find_near_misses() == []
+def test_keys_that_only_look_alike_do_not_collide() -> None:
+    lower = create("Tenant", {"name": "Flex system"}, {"serial": "1"})
+    upper = create("Tenant", {"name": "Flex System"}, {"serial": "2"})
+    assert index(lower, upper).find_collisions() == []
 
 
 @pytest.mark.rules("P61")
@@ -280,4 +254,3 @@ def test_index_handles_25_000_objects() -> None:
     for planned in operations:
         objects.add_operation(planned)
     assert objects.find_collisions() == []
-    assert objects.find_near_misses() == []

@@ -1,0 +1,199 @@
+"""Knows which keys look alike. ``similar_keys`` and ``suspected_renames`` decide what follows from that.
+
+==========================  ==============================================================
+Difference                  Example
+==========================  ==============================================================
+Appearance                  ``sw-1`` with a space at the end, or with another kind of dash
+Case                        ``York`` and ``york``
+A domain                    ``sw1`` and ``sw1.corp.example``
+The short name of a port    ``Gi0/1`` and ``GigabitEthernet0/1``
+The mask of an address      ``10.0.0.1/24`` and ``10.0.0.1/32``
+A typo, if it is asked for  ``Leeds`` and ``Leesd``
+==========================  ==============================================================
+
+No keys are compared in pairs. Each key is *folded*, which removes the differences that have a normal form, such as
+case. A domain and a typo have none: ``sw1`` looks like both ``sw1.a.example`` and ``sw1.b.example``, which do not look
+like each other. A key therefore also has *variants*, such as itself without its domain. Two keys look alike if one of
+them folds to the same as the other, or to one of the other's variants.
+"""
+
+import re
+import unicodedata
+from collections import defaultdict
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from typing import Any
+
+from ledger.core.schema import NAMESPACE_FIELD, Kind
+from ledger.core.text import is_invisible
+from ledger.infrahub.composition import Composition
+from ledger.plan.canonical import canonical_json_text
+from producers.config.spellings import MatchRule, Spelling, read_spelling
+from producers.planner.extract.mapping import KindMapping
+from producers.planner.extract.records import NodeRecord
+from producers.planner.model import Matches, PlanningContext, Row
+
+Key = tuple[Hashable, ...]
+"""The parts of an object's key. A name is a ``str``, and any other part must be equal. Peers are given by their ids."""
+
+_FoldedKey = tuple[Spelling, ...]
+
+_MINUS_SIGN = "\N{MINUS SIGN}"
+_DASH_CATEGORY = "Pd"
+
+_ALPHABETIC_ENDING = re.compile(r"[^\W\d_]{2}$")
+"""The end of a real domain. ``sw1.dc1`` and ``pdu1.a`` are more likely other devices than ``sw1`` and ``pdu1``."""
+
+_LONG_WORD = re.compile(r"[^\W\d_]{5,}")
+"""Five or more letters in a row. Shorter words are often codes, in which every letter counts, such as AMS and ASM."""
+
+_MAX_TYPO_LENGTH = 200
+"""Longer names are not searched for typos, because the variants of a name cost the square of its length."""
+
+
+def normalise_appearance(text: str) -> str:
+    """Return a text as it looks: its visible characters in NFKC, with plain hyphens and single plain spaces."""
+    if not (text.isascii() and text.isprintable()):
+        visible = "".join(char for char in text if char.isspace() or not is_invisible(char))
+        composed = unicodedata.normalize("NFKC", visible)
+        text = "".join("-" if _is_dash(char) else char for char in composed)
+    return " ".join(text.split())
+
+
+def _is_dash(char: str) -> bool:
+    return char == _MINUS_SIGN or unicodedata.category(char) == _DASH_CATEGORY
+
+
+def normalise_key(key: Key) -> Key:
+    """Return a key as it looks. A reader cannot tell two keys apart if the results are equal."""
+    return tuple(normalise_appearance(part) if isinstance(part, str) else part for part in key)
+
+
+class KeyFormat:
+    """Reads the keys of one kind from rows and nodes.
+
+    Attributes:
+        rules: How the spellings of each part are compared.
+    """
+
+    def __init__(self, context: PlanningContext, kind: str) -> None:
+        mapped = context.mapping.kinds[kind]
+        self._kind = mapped.kind
+        self._fields = _choose_fields(mapped)
+        composition = Composition(context.schema)
+        is_port = composition.is_component(kind) and not composition.has_components(kind)
+        self.rules = [_choose_rule(mapped.kind, name, is_port=is_port) for name in self._fields]
+
+    def read_row(self, matches: Matches, row: Row) -> Key:
+        """Return the key that a row gives its object."""
+        node = matches.get_node(row)
+        parts = []
+        for name in self._fields:
+            if name in self._kind.attributes:
+                parts.append(_read_value(row.ref.identity, name))
+            elif name not in row.peers and node is not None:  # A document's update need not repeat the parent.
+                parts.append(_read_peers(node, name))
+            else:
+                parts.append(frozenset(matches.get_ids(row.peers.get(name, ()))))
+        return tuple(parts)
+
+    def read_node(self, node: NodeRecord) -> Key:
+        """Return the key that a node has now."""
+        parts = []
+        for name in self._fields:
+            if name in self._kind.attributes:
+                parts.append(_read_value(node.values, name))
+            else:
+                parts.append(_read_peers(node, name))
+        return tuple(parts)
+
+
+def _choose_fields(mapped: KindMapping) -> list[str]:
+    """Return the identifiers, without those that Infrahub's own key lacks.
+
+    If a device's name is unique, the row sw1 finds the node sw1 at any site. So SW1 must resemble it at any site too.
+    """
+    friendly_id = {path.field for path in mapped.kind.human_friendly_id}
+    if friendly_id and friendly_id.issubset(mapped.identifiers):
+        return sorted(friendly_id | {NAMESPACE_FIELD}.intersection(mapped.identifiers))
+    return sorted(mapped.identifiers)
+
+
+def _choose_rule(kind: Kind, name: str, *, is_port: bool) -> MatchRule:
+    attribute = kind.attributes.get(name)
+    if attribute is not None and attribute.kind == "IPHost":
+        return "address"
+    return "interface" if is_port else "hostname"
+
+
+def _read_value(values: Mapping[str, Any], name: str) -> Hashable:
+    value = values.get(name)
+    return value if isinstance(value, str) else (canonical_json_text(value),)
+
+
+def _read_peers(node: NodeRecord, name: str) -> Hashable:
+    return frozenset(pointer.id for pointer in node.get_pointers(name))
+
+
+class LookAlikeIndex[Item]:
+    """Finds items by keys that equal or look like theirs.
+
+    Args:
+        rules: How the spellings of each part of a key are compared.
+        with_typos: Whether two swapped letters, or one extra letter, also look alike.
+    """
+
+    def __init__(self, rules: Sequence[MatchRule], *, with_typos: bool = False) -> None:
+        self._rules = rules
+        self._with_typos = with_typos
+        self._by_key: dict[_FoldedKey, list[Item]] = defaultdict(list)
+        self._by_variant: dict[_FoldedKey, list[Item]] = defaultdict(list)
+
+    def add(self, key: Key, item: Item) -> None:
+        """Add an item under its key."""
+        folded = self._fold(key)
+        self._by_key[folded].append(item)
+        for variant in self._iter_variants(folded):
+            self._by_variant[variant].append(item)
+
+    def find(self, key: Key) -> Iterator[Item]:
+        """Yield the items whose keys look like ``key``, the closest first. Only a typo can yield an item twice."""
+        folded = self._fold(key)
+        yield from self._by_key.get(folded, ())
+        yield from self._by_variant.get(folded, ())
+        for variant in self._iter_variants(folded):
+            yield from self._by_key.get(variant, ())
+
+    def _fold(self, key: Key) -> _FoldedKey:
+        parts = []
+        for rule, part in zip(self._rules, key, strict=True):
+            if isinstance(part, str):
+                # Case goes before the rule, for which PO1 is no port channel. Folding it can decompose a letter.
+                caseless = unicodedata.normalize("NFC", normalise_appearance(part).casefold())
+                parts.append(read_spelling(rule, caseless))
+            else:
+                parts.append(Spelling(part))
+        return tuple(parts)
+
+    def _iter_variants(self, key: _FoldedKey) -> Iterator[_FoldedKey]:
+        for index, (stem, domain) in enumerate(key):
+            if domain is not None and _ALPHABETIC_ENDING.search(domain):
+                yield _replace_part(key, index, Spelling(stem))
+            if self._with_typos and isinstance(stem, str):
+                for correction in _iter_corrections(stem):
+                    yield _replace_part(key, index, Spelling(correction, domain))
+
+
+def _replace_part(key: _FoldedKey, index: int, part: Spelling) -> _FoldedKey:
+    return (*key[:index], part, *key[index + 1 :])
+
+
+def _iter_corrections(name: str) -> Iterator[str]:
+    """Yield the name with each pair of adjacent letters swapped, and with each letter removed, in its long words."""
+    if len(name) > _MAX_TYPO_LENGTH:
+        return
+    for word in _LONG_WORD.finditer(name):
+        # The last letter is never removed, because a suffix often marks a variant, as in Catalyst and CatalystX.
+        for index in range(word.start(), word.end() - 1):
+            before, letter, next_letter, after = name[:index], name[index], name[index + 1], name[index + 2 :]
+            yield before + next_letter + letter + after
+            yield before + next_letter + after
