@@ -40,7 +40,7 @@ def find_serial_doubts(context: PlanningContext, matches: Matches) -> list[Doubt
 
     for (kind, name), rows in rows_by_serial.items():
         for row, holder in _pair_with_holders(context, matches, kind, name, rows):
-            if not _are_told_apart(context, matches, row, holder):
+            if not _are_told_apart(context, matches, row, holder) and not _is_asked_elsewhere(matches, row, holder):
                 doubts.append(_doubt_moved_serial(context, matches, row, holder, name))
 
     doubted = {record for doubt in doubts for record in doubt.records}
@@ -117,14 +117,18 @@ def _pair_with_holders(
 
 
 def _are_told_apart(context: PlanningContext, matches: Matches, row: Row, holder: NodeRecord) -> bool:
-    """Return whether row ids show that a row is not the holder of its serial number, or that is asked elsewhere."""
-    if holder.id in matches.predecessors.get(row.record, ()):  # ``suspected_renames`` asks whether it is replaced.
-        return True
+    """Return whether row ids show that a row is not the holder of its serial number."""
     both_have_ids = context.sync.track_renames and row.record.row_id is not None and holder.id in context.claims.issuers
     if not both_have_ids:
         return False
     holder_row = matches.get_row(holder.id)
     return holder_row is None or holder.id in context.get_tracked_nodes(holder_row.record)
+
+
+def _is_asked_elsewhere(matches: Matches, row: Row, holder: NodeRecord) -> bool:
+    """Return whether the holder is the row's earlier object, which ``suspected_renames`` or ``reused_names`` judges."""
+    is_predecessor = holder.id in matches.predecessors.get(row.record, ())
+    return is_predecessor or matches.former_nodes.get(matches.get_id(row.ref)) is holder
 
 
 def _doubt_moved_serial(context: PlanningContext, matches: Matches, row: Row, holder: NodeRecord, name: str) -> Doubt:
