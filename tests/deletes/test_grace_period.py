@@ -436,3 +436,20 @@ async def test_source_is_only_silent_until_its_delete_is_applied(net: Network, f
     if fate == "waiting":
         await net.approve(last)
     assert ("d1" in net.read()) == (fate == "rejected")
+
+
+async def test_device_that_a_revert_restores_after_its_grace_period_keeps_its_row_id(net: Network) -> None:
+    await net.sync("d1 d2 p1@d1")
+    await net.sync("d2")
+    pruned = await net.sync("d2", after=8)
+    revert = await net.app.revert(pruned.plan.run_id)
+    await net.app.apply(revert.run, expected_checksum=None)
+    restored = net.read()
+
+    await net.sync("d2")
+    assert "reverted_change" in list_causes(await net.sync("d2", after=8))
+    assert net.read() == restored
+
+    renamed = {"d1": {"name": "d9"}}
+    await net.approve(await net.sync("d1 d2 p1@d9", columns=renamed))
+    assert net.read() == {"d9": restored["d1"], "d2": restored["d2"], "p1": restored["p1"]}

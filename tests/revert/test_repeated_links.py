@@ -10,6 +10,7 @@ from ledger import PlanOptions, Policy
 from ledger.app.sync.passes import SyncResult
 from ledger.app.tokens import Role, create_token
 from ledger.core.exit_codes import ExitCode
+from tests.support.harness.cli import reviewed
 from tests.support.harness.network import PRUNE, Network, cli, get_request, net
 
 __all__ = ["cli", "net"]
@@ -108,6 +109,24 @@ async def test_other_field_of_a_request_syncs_after_the_answer(net: Network, ans
         assert net.read()["sw1"]["note"] is None
 
 
+async def test_rejection_keeps_both_a_revert_and_a_manual_edit_of_one_object(net: Network) -> None:
+    net.add_racks(lists_devices=False)
+    await net.sync()
+    net.rows["sw1"]["tags"] = ["new"]
+    await sync_and_revert(net)
+    net.cli.sandbox.store.update(net.find("sw1"), {"note": "by hand"}, branch="main")
+    net.rows["sw1"] |= {"note": "from the source", "rack": "r1"}
+
+    await net.reject(await expect_request(net))
+
+    for _ in range(2):  # The first pass must not end the rejection.
+        assert (await net.sync()).exit_code is ExitCode.DONE
+    switch = net.read()["sw1"]
+    assert switch["tags"] == ["old"]
+    assert switch["note"] == "by hand"
+    assert switch["rack"] == ["r1"]
+
+
 async def test_list_with_further_changes_waits_only_if_it_has_the_reverted_peer(net: Network) -> None:
     net.rows["sw1"]["tags"] = net.rows["sw2"]["tags"] = ["old", "new"]
     await sync_and_revert(net)
@@ -194,6 +213,17 @@ async def test_merged_revert_of_a_merged_run_guards_the_next_proposal(net: Netwo
 
     assert result.exit_code is ExitCode.APPROVAL_MISSING
     assert len(proposals.items) == 2
+
+
+async def test_revert_on_a_branch_guards_the_default_branch_after_the_merge(net: Network) -> None:
+    store = net.cli.sandbox.store
+    store.create_branch("week")
+    net.rows["sw1"]["note"] = "wrong"
+    wrong = net.cli.read(0, "sync", "--yes", "--config-file", str(net.write()), "--branch", "week")
+    net.cli.expect(0, "apply", *reviewed(net.cli.read(0, "revert", wrong["plan"]["run"])))
+    store.merge_branch("week")
+
+    await expect_request(net)
 
 
 # Row ids
