@@ -17,7 +17,7 @@ The classification uses only the relationships in the schema, and never the name
 
 from functools import cache
 
-from ledger.core.schema import PROFILE_PREFIX, TEMPLATE_PREFIX, DestinationSchema, Relationship
+from ledger.core.schema import PROFILE_PREFIX, PROFILES_FIELD, TEMPLATE_PREFIX, DestinationSchema, Relationship
 from ledger.infrahub.cascades import Link, is_dependent_end
 from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.derived import DERIVED_KINDS
@@ -75,6 +75,29 @@ class Composition:
         peer_kinds = self._schema.concrete_kinds(self._schema.kinds[kind].relationships[name].peer)
         cable = PeerPointer(kind, "")
         return any(self.is_cable_end(Link(cable, name, PeerPointer(peer_kind, ""))) for peer_kind in peer_kinds)
+
+    def list_shared_ends(self, kind: str) -> list[str]:
+        """Return the relationships in which a standalone kind connects ports that accept several such objects.
+
+        These are a list of components, or several single links to components. A kind without any link to a component
+        may connect other things, if it has only one list. Only its objects can show whether that list has two ends.
+        """
+        if not self._is_standalone(kind):
+            return []
+        relationships = self._schema.kinds[kind].relationships.values()
+        links = [end for end in relationships if end.kind != "Group" and end.name != PROFILES_FIELD]
+        ends = [end for end in links if any(map(self.is_component, self._schema.concrete_kinds(end.peer)))]
+        if not ends:
+            ends = [end for end in links if end.cardinality == "many"]
+            if len(ends) > 1:
+                return []
+        if len(ends) == 1 and ends[0].cardinality == "one":  # An address or a rule is on a port, and connects nothing.
+            return []
+        return [end.name for end in ends if not self._is_exclusive(end)]
+
+    def _is_exclusive(self, end: Relationship) -> bool:
+        reverse = self._schema.find_reverse(end)
+        return reverse is not None and reverse.cardinality == "one"
 
     def is_exclusive_member(self, link: Link) -> bool:
         """Return whether a link is in a list, and its peer can optionally be in at most one such list."""

@@ -64,6 +64,7 @@ async def test_switch_that_stays_for_an_address_on_its_port_is_reported_until_it
 async def test_pruning_sync_names_a_switch_that_only_another_source_may_prune(sheets: Sheets) -> None:
     sheets.files["spares"] = "name\nsw1\nsw2\nsw4\n"
     sheets.syncs["spares"] = [entry("LabDevice", "spares", ["name"], mapped("name"))]
+    sheets.remove("sw4,eth0")  # The source of its ports would take over the switch.
     await sheets.sync()
     await sheets.sync(KEEP, "spares")
     sheets.remove("sw4")
