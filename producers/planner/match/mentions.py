@@ -35,6 +35,12 @@ def find_mentioned_objects(
     return {row.ref for row in source.rows if row.kind in kinds and row.ref not in with_own_row}
 
 
+def is_only_mentioned(mapping: CompiledMapping, kind: str) -> bool:
+    """Return whether the objects of a kind come only from mentions, so that none of them has a row of its own."""
+    entries = [entry for entry in mapping.entries if entry.kind == kind and not entry.update_only]
+    return bool(entries) and all(_only_mentions_objects(mapping, entry) for entry in entries)
+
+
 def _only_mentions_objects(mapping: CompiledMapping, entry: EntryMapping) -> bool:
     """Return whether an entry takes the names of its objects from the links in the rows of other objects."""
     if entry.update_only:

@@ -8,6 +8,9 @@ source has 40 switches:
 * If it prunes at least five of them and over a tenth, the export may be cut off. Only the deletes wait. A switch with
   48 ports is one retirement, so the parts that go with it do not count towards this limit. Nor do replaced objects.
 
+A sheet of switches may only mention its sites (see ``match.mentions``). To move the only site, or to give every switch
+a new model, then loses all objects of a kind although no row is missing. Such a loss counts only from five objects.
+
 A loss can be spread over several syncs. Earlier losses that await a decision are still part of the plan, so they are
 counted automatically. The objects of a rejected mass delete count for as long as they are missing.
 
@@ -24,6 +27,7 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject, collect_removed
+from producers.planner.match.mentions import is_only_mentioned
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
 from producers.planner.triage.mass_loss import MIN_MASS_LOSS
 from producers.planner.triage.wanted import WantedPlan
@@ -44,7 +48,7 @@ def hold_mass_deletes(wanted: WantedPlan, content: PlanContent) -> list[tuple[Ta
         missing = node_ids | expected_back[kind] if kind in pruned_kinds else node_ids
         lost = missing | _find_earlier_drops(context, computed, kind)
         if len(lost) < MIN_MASS_LOSS:
-            if kind not in pruned_kinds:
+            if kind not in pruned_kinds or is_only_mentioned(context.mapping, kind):
                 continue
             lost = missing  # In a small kind, a few routine drops would soon add up to half.
         total = len(_find_mapped_nodes(context, computed.matches, kind) | lost)
