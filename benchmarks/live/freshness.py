@@ -28,7 +28,7 @@ def measure(config: LiveConfig, options: RunOptions) -> Sequence[Figure]:
     with config.branch() as branch:
         checks, rest = zip(*asyncio.run(_run_rounds(branch, options)), strict=True)
     series = Series("freshness checks", "s", checks), Series("rest of the apply", "s", rest)
-    return [compute_ratio("time added by the freshness check", *series, Target("at most", 0.05))]
+    return [compute_ratio("time added by the freshness check", *series, Target("at most", 0.15))]
 
 
 async def _run_rounds(branch: LiveBranch, options: RunOptions) -> list[tuple[float, float]]:

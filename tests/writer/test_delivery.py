@@ -16,7 +16,7 @@ from ledger.events.catalog import EventKind
 from ledger.events.commit import Policy
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.plan.errors import ProposalOpenError, StalePlanError
-from scripts.servers.sandbox import FaultAnswer
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
 from tests.support.harness.lab import SCHEMA
 from tests.support.harness.pipeline import Pipeline
@@ -432,3 +432,17 @@ async def test_expired_branch_is_removed_only_after_a_freeze(lab: DeliveryLab) -
     await unfreeze(lab)
     await lab.admit_anything()
     assert lab.branches == []
+
+
+@pytest.mark.slow
+async def test_edit_on_the_branch_before_a_resend_stays(lab: DeliveryLab) -> None:
+    await lab.sync("netbox", hosts(a="old"))
+    sandbox, node_id = lab.pipeline.sandbox, lab.find("a").id
+
+    def edit_on_branch() -> None:
+        sandbox.store.update(node_id, {"note": "by hand"}, branch=lab.branches[0])
+
+    sandbox.faults.add(FaultRule(kind="LabHost", answer=FaultAnswer.SHED_429), before=edit_on_branch)
+    outcome = await lab.propose(hosts(a="new"))
+    assert lab.on_branch(outcome.run_id).values("LabHost", name="a")["note"] == "by hand"
+    assert lab.changes == []
