@@ -1,16 +1,21 @@
 """A row whose id, name and serial number point to different objects waits, with all that rests on its match."""
 
 from dataclasses import replace
+from html import unescape
 
 import pytest
 
 from ledger import PlanOptions
+from ledger.app.context import Context
+from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
 from tests.renames.doubts import CabledSheets, list_causes, sheets
 from tests.support.harness.documents import upsert
 from tests.support.harness.network import get_request
 from tests.support.harness.sheets import DEVICES, KEEP, PORTS, PRUNE, SITES, cli
 from tests.support.plans.planning import entry, mapped
+from tests.support.web.api import served
+from tests.support.web.visitors import visitor
 
 __all__ = ["cli", "sheets"]
 
@@ -37,19 +42,21 @@ async def test_new_switch_does_not_take_over_the_record_of_the_old_one(sheets: C
     assert list_causes(waiting) == ["doubted_match"]
 
 
-async def test_request_names_both_objects_and_what_each_answer_does(sheets: CabledSheets) -> None:
+async def test_request_names_both_objects_and_what_each_answer_does(
+    sheets: CabledSheets, context: Context, private_dsns: dict[str, str]
+) -> None:
     await sheets.sync()
     retire_sw1(sheets)
 
     waiting = await sheets.ask()
 
-    evidence = "The row LabDevice 'sw1-old' has the serial of LabDevice 'sw1' in Infrahub"
-    shown = " ".join(sheets.cli.expect(0, "show", get_request(waiting), "--detail").split())
-    assert evidence in shown
-    labels = waiting.held_run.request_labels
-    assert labels.title.endswith("(objects may be mixed up)")
-    assert labels.approve.startswith("go ahead and match the rows by name: ")
-    assert labels.reject == "leave the objects as they are"
+    shown = " ".join(sheets.cli.expect(0, "show", get_request(waiting)).split())
+    async with served(private_dsns, commands=context) as site, visitor(site, Role.APPROVER) as user:
+        page = unescape((await user.get(f"/bindings/1/runs/{get_request(waiting)}/review")).text)
+    for text in (shown.lower(), page.lower()):
+        assert "the row labdevice 'sw1-old' has the serial of labdevice 'sw1' in infrahub" in text
+        assert "go ahead and match the rows by name: " in text
+        assert "leave the objects as they are" in text
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ async def test_same_bay_blank_values_and_another_serial_number_are_no_evidence(s
     for name in ("b1", "b2", "b3", "b4", "b5"):
         sheets.cli.sandbox.store.create("LabBay", {"name": name}, branch="main")
     sheets.cli.sandbox.store.create("LabShelf", {"name": "top"}, branch="main")
-    rows = ["old-renamed,b1,top,1,", "old-no-shelf,b2,,2,", "old-no-slot,b3,top,,", "old-swapped,b4,top,4,old-serial"]
+    rows = ["old-renamed,b1,top,1,", "old-no-shelf,b2,,2,", "old-no-slot,b3,top,,", "old-swapped,b4,top,4,old-SN4"]
     sheets.files = {"modules": "\n".join(["name,bay,shelf,slot,serial", *rows, "stays,b5,top,5,\n"])}
     assert not (await sheets.sync()).plan.findings
 
