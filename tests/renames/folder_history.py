@@ -11,7 +11,7 @@ have no model of the planner. They compare Infrahub before and after each step w
 * A kept object, or its address, is deleted only by an approved request whose review listed it.
 * If a sync prunes and is ``in_sync``, its status gives a true reason for each object that stays without a row.
 * Each object that has left the sheets has a verdict, whose reason is possible after these edits and decisions.
-* The status warns about a typo exactly while the rows mention both Leeds and Leesd.
+* No sync creates one of the sites Leeds and Leesd while Infrahub or a row has the other. It asks instead.
 """
 
 import csv
@@ -79,6 +79,7 @@ _LINK_COLUMNS = ["Switch", "Device", "Interface"]
 _MAPPED_LINKS = {"site", "manufacturer", "location", "device_type", "device", "interface"}
 _MARKER_COLUMNS = ["Hostname", "Site", "Rack", "Vendor", "Model", "Status", "Status", "Port", "Description"]
 _KEY_KINDS = {"LocationRack": "rack", "DcimDevice": "device", "InterfacePhysical": "port", "IpamIPAddress": "address"}
+_LOOK_ALIKES = {"Leeds": "Leesd", "Leesd": "Leeds"}
 _VENDORS = {"X1": "Acme", "X2": "Acme", "Z1": "Bolt"}
 
 
@@ -259,6 +260,7 @@ class FolderHistory:
         self.situations: Counter[str] = Counter()
         self.replaced_ids: set[str] = set()  # Without pruning, these stay in Infrahub beside their successors.
         self.rejected_names: set[str] = set()
+        self.rejected_sites: set[str] = set()
         self.rejected_ports: set[tuple[str, str]] = set()  # The switch and the name of each rejected create.
 
         config = yaml.safe_load(mapping)
@@ -307,7 +309,7 @@ class FolderHistory:
             case "status":
                 status = "Active" if switch.status == "Decom" else choose(["Decom", "Decom", "Maintenance"])
                 switch.set_status(status)
-            case "move":  # To a sync, a misspelt site is a new one.
+            case "move":  # Once a person has confirmed it, a misspelt site is a new one.
                 switch.site, switch.rack = choose(["York", "Leeds", "Leesd"]), choose(["R1", "R2"])
             case "model":
                 switch.model = choose(list(_VENDORS))
@@ -396,14 +398,33 @@ class FolderHistory:
         await self._check_verdicts(facts, plans, before)
         (status,) = await list_syncs(self.context)
         print("  status:", status.state, status.kept_by_run, *status.warnings)
-        self._check_typo_warning(status)
+        await self._check_doubtful_sites(before, after, facts)
         if self.options is PRUNE and status.state == "in_sync":
             self._check_reasons_for_staying(status, after)
 
-    def _check_typo_warning(self, status: SyncStatus) -> None:
-        sites = {switch.site for switch in self.switches if switch.is_listed and "Site" not in switch.faults}
-        is_reported = any("'Leeds' and LocationSite 'Leesd'" in warning for warning in status.warnings)
-        assert is_reported == (sites >= {"Leeds", "Leesd"}), "The warning about a typo does not match the rows."
+    def _find_doubtful_sites(self, objects: Mapping[Key, Stored]) -> set[str]:
+        """Return the new sites whose names look like that of a site in Infrahub, or in another row."""
+        mentioned = {switch.site for switch in self.switches if switch.is_listed and "Site" not in switch.faults}
+        existing = {key.name for key in objects if key.kind == "site"}
+        return {site for site in mentioned - existing if _LOOK_ALIKES.get(site) in mentioned | existing}
+
+    async def _check_doubtful_sites(
+        self, before: Mapping[Key, Stored], after: Mapping[Key, Stored], facts: PassFacts
+    ) -> None:
+        asked: set[str] = set()
+        for run in await self._list_waiting():
+            asked |= await self._read_new_sites(run.run_id)
+        for site in self._find_doubtful_sites(before):
+            assert Key("site", site) not in after, f"{site} was created without a decision."
+            self.situations["doubtful site"] += 1
+            if not self.rejected_sites:
+                assert site in asked or facts.has_older_request, f"Nobody is asked about {site}."
+
+    async def _read_new_sites(self, run_id: str) -> set[str]:
+        """Return the names of the sites that a request creates, or to which it renames a site."""
+        operations = (await self.app.review(run_id)).plan.operations
+        writes = [operation for operation in operations if operation.action != "delete"]
+        return {operation.identity["name"] for operation in writes if operation.kind == "LocationSite"}
 
     def _write_sheets(self) -> None:
         write_sheets(self.cli.folder / "data", self.random.sample(self.switches, len(self.switches)))
@@ -484,6 +505,7 @@ class FolderHistory:
     async def _reject(self, run: Run, renamed: list[Switch], only: Sequence[str]) -> None:
         node_ids = set(self._nodes)
         deletes, remainder = await self._read_deletes(run.run_id), set[str]()
+        self.rejected_sites |= await self._read_new_sites(run.run_id)
         approval = await self.app.reject(run.run_id, reason="A mistake.", only=only, token=self.approver)
         if approval.remainder is not None:  # Nobody has decided about the changes that go on waiting.
             remainder = await self._read_deletes(approval.remainder)
@@ -719,8 +741,11 @@ class FolderHistory:
 
     def _check_arrival(self, objects: Mapping[Key, Stored], *, held_kinds: Set[str]) -> None:
         renamed = self._list_renamed(objects)
+        undecided_sites = self._find_doubtful_sites(objects) | self.rejected_sites
         for switch in self.switches:
             if switch.faults or switch.status == "Decom" or switch in renamed:
+                continue
+            if switch.site in undecided_sites and Key("site", switch.site) not in objects:
                 continue
             held = {key for key in switch.build_objects().keys() - objects.keys() if key.kind in held_kinds}
             if any(key.kind in ("rack", "device") for key in held):  # The rest of the switch depends on these.
@@ -765,6 +790,10 @@ class FolderHistory:
                 is_named = any(stored.fields.get("name", key.name) in warning for warning in status.warnings)
                 assert is_named, f"{key} stays because other sheets refer to it, but the status does not name it."
                 self.situations["in sync with an unlisted switch"] += 1
+            elif (
+                Key("device", switch=key.switch) in unlisted & objects.keys() and stored.node_id not in self.kept.listed
+            ):
+                self.situations["in sync with a part of an unlisted switch"] += 1  # A switch that stays, stays whole.
             else:
                 assert stored.node_id in self.kept.listed, f"{key} stays, but no rejection has kept it."
                 kept.add(stored.node_id)
