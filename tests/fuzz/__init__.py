@@ -10,7 +10,7 @@ Infrahub with the rows, with what it had before the step, and with the review th
 still have its cables. A later approval may delete it only for the sake of another removal, and must say who kept it.
 
 After the last step, the person lifts and approves everything. Infrahub must then equal the rows, the ledger must
-equal Infrahub, and a revert must undo the last run.
+equal Infrahub, and a revert must undo the last run. No sync may repeat that run until the person approves.
 
 A pass costs little more for 15 sites than for one. So each seed has 15 histories, which share their passes and
 decisions. If a check fails, the site is run alone, and every step that the failure does not need is left out.

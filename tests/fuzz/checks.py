@@ -15,6 +15,7 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 * What a person adds stays as long as the row lacks it. ``drift`` lists it, and ``status`` counts it.
 * A large prune waits, even if its kind is exempt. The edit of a port arrives while the delete of its cable waits.
 * Once every request has been approved, Infrahub equals the sources, apart from those additions.
+* No sync repeats a reverted change without a decision.
 
 ``tests.support.kept_objects`` and ``tests.support.entered_values`` keep the records by which these checks judge.
 """

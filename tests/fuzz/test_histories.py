@@ -33,6 +33,7 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     assert result.situations["asked about an entered value"]
     assert result.situations["kept value"]
     assert result.situations["lost answer"]
+    assert result.situations["repeat applied"]
     assert result.situations["replug by hand"]
     assert result.situations["row returns to its node"]
 

@@ -144,10 +144,9 @@ class Trial:
         """Run and check a pass. Return whether it ends in sync."""
         rows, before = export_rows(self._inventories), self._installation.read_nodes()
         self._installation.publish(source, rows)
-        [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
         older_requests = await self._list_requests("waiting", [source])
         with record_verdicts() as plans:
-            await run_pass(self._context, entry)
+            await self._run_pass(source)
         after, status = self._note_writes(before), await get_sync(self._context, source)
         if self._is_frozen:  # The pass has not started, so the status is that of an earlier one.
             self._count("pass while frozen")
@@ -169,6 +168,10 @@ class Trial:
             self._checks.check_in_sync(source, rows, after)
             self._checks.check_kept_count(status, after)
         return status.state == "in_sync" and not status.waiting_runs
+
+    async def _run_pass(self, source: str) -> None:
+        [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
+        await run_pass(self._context, entry)
 
     def _lose_answer(self, row_id: int, *, is_written: bool) -> None:
         """Drop the connection of the next write that has the row's node id or, if it is new, its marker or label."""
@@ -336,10 +339,29 @@ class Trial:
             return
         started = {run.started_at: run for run in await self._app.list_runs() if run.applied and run.started_at}
         run_id = started[max(started)].run_id
+        before_revert = self._installation.read_nodes()
         await self._revert_one_kind(run_id, self._before_last_write)
         await self._apply_revert(await self._app.revert(run_id))
         found, wanted = list_node_facts(self._installation.read_nodes()), list_node_facts(self._before_last_write)
         self._checks.require_equal("a revert of the last run restores what was before it", found, wanted)
+        await self._check_repeat(started[max(started)].source, before_revert)
+
+    async def _check_repeat(self, source: str, before_revert: Nodes) -> None:
+        """Check that the uncorrected source repeats nothing of the reverted run until the person approves that."""
+        reverted = list_node_facts(self._installation.read_nodes())
+        await self._run_pass(source)
+        found = list_node_facts(self._installation.read_nodes())
+        self._checks.require_equal("no sync repeats a reverted change without a decision", found, reverted)
+        for _ in range(_MAX_ROUNDS):
+            for run_id in await self._list_requests("waiting", [source]):
+                await self._person.approve(run_id, reason="It was right.", token=self._installation.token)
+                run = await self._app.wait(run_id)
+                self._count(f"repeat {run.state}", run.message)
+            if list_node_facts(self._installation.read_nodes()) == list_node_facts(before_revert):
+                return
+            await self._run_pass(source)
+        found, wanted = list_node_facts(self._installation.read_nodes()), list_node_facts(before_revert)
+        self._checks.require_equal("an approval repeats a reverted run", found, wanted)
 
     async def _revert_one_kind(self, run_id: str, before: Nodes) -> None:
         """Undo a part of a run that has changed several kinds, so that the whole revert must complete it."""
