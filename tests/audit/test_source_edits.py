@@ -500,7 +500,7 @@ def test_revert_has_no_authors_and_hides_none(cli: CommandLine) -> None:
         run_id = cli.sync()["run"]["run_id"]
         server.edit_site("bob", "CHG-78", 1, facility="F1")
         assert cli.apply(cli.read(0, "revert", run_id)).returncode == 0
-        cli.sync()
+        cli.expect(0, "approve", cli.sync(code=7)["held_run"]["run_id"], "--reason", "It was right.", "--yes")
 
     [history] = cli.read(0, "history", "ams", "--branch", cli.branch)
     users = [[edit["user"] for edit in item["source_edits"]] for item in history["entries"]]

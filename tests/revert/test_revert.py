@@ -211,23 +211,15 @@ async def test_recreated_object_lists_what_is_lost_and_stays_unclaimed(lab: Reve
 
 
 @pytest.mark.slow
-async def test_object_that_is_recreated_without_its_row_id_is_not_deleted_for_a_rename(lab: RevertLab) -> None:
+async def test_object_that_was_dropped_before_its_delete_is_recreated_with_its_row_id(lab: RevertLab) -> None:
     options: dict[str, Any] = {"config": {"track_renames": True}, "allow_rowcount_drop": True}
     await lab.load("a", {"Host": {"sw1": {"id": 1}, "sw2": {"id": 2}}}, **options)
     await lab.load("a", {"Host": {"sw2": {"id": 2}}}, **options)  # This ends the claim, which has the row id.
     await lab.revert(await lab.load("a", {"Host": {"sw2": {"id": 2}}}, prune=True, **options))
-    restored_id, successor_id = lab.find("sw1").id, lab.find("sw2").id
-    renamed: Inventory = {"Host": {"sw1": {"id": 2}}}
 
-    run = await lab.load("a", renamed, prune=True, **options)
-
-    assert lab.find("sw1").id == restored_id
-    (problem,) = run.findings
-    assert restored_id in problem.message
-
-    lab.edit("sw1", name="retired")  # The problem advises this.
-    await lab.load("a", renamed, **options)
-    assert lab.find("sw1").id == successor_id
+    restored = await lab.get_state("sw1")
+    assert restored.dropped_rows["a"].rows == {"Host": "1"}
+    assert restored.claims == {}
 
 
 @pytest.mark.slow
