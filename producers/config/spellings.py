@@ -63,7 +63,9 @@ def _read_hostname(text: str) -> Spelling:
     name = text.casefold().removesuffix(".")
     host, _, domain = name.partition(".")
     # No top-level domain is a number. So 10.0.0.1 is not the host "10", and neither is "pdu-1.2" the host "pdu-1".
-    if not host or not _is_domain(domain) or _parse_address(name) is not None:
+    if not host or not _is_domain(domain):
+        return Spelling(name)
+    if ":" in host and _parse_address(name) is not None:  # Parsing is slow, and only an IPv6 address gets this far.
         return Spelling(name)
     return Spelling(host, domain)
 
