@@ -69,6 +69,12 @@ def live_branch(live_infrahub: LiveInfrahub) -> Iterator[LiveBranch]:
     branch.discard()
 
 
+@pytest.fixture(autouse=True)
+def long_timeouts(live_program: LiveProgram) -> None:
+    """Allow for a busy server, on which a create from a template can outlast the default timeout."""
+    (live_program.folder / "apply-ledger.toml").write_text("[writer]\nrequest_timeout = 240\nlease_ttl = 300\n")
+
+
 def write_document(program: LiveProgram, *operations: dict[str, Any]) -> list[str]:
     path = program.folder / "hosts.ndjson"
     path.write_text("\n".join(map(json.dumps, operations)))

@@ -83,10 +83,10 @@ async def test_deleted_object_is_not_created_again_because_its_row_is_renamed(la
     assert list_holds(await lab.plan("a", {"Host": {"new": {"id": 1}}}, config=config)) == ["manual_edit"]
 
 
-async def test_adopting_an_object_finds_no_edits(lab: Lab) -> None:
+async def test_adopting_an_object_replaces_its_value_as_an_edit_and_keeps_its_tag(lab: Lab) -> None:
     lab.pipeline.add("LabHost", name="h", note="old", tags=[lab.pipeline.add("LabTag", name="blue")])
-    run = await lab.sync("a", hosts(note="a", tags=["red"]), **HOLD)
-    assert get_line(run, "h").undone_edits == []
+    run = await lab.sync("a", hosts(note="a", tags=["red"]), overwrite_edits=True, **HOLD)
+    assert get_line(run, "h").undone_edits == ["note"]
     assert lab.get_peers("h", "tags") == {"red", "blue"}
 
 
