@@ -1,6 +1,7 @@
 """What a revert restores, and what it leaves alone."""
 
 import json
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -318,11 +319,13 @@ async def test_copied_values_are_no_conflict_and_template_is_not_copied_again(la
 @pytest.mark.slow
 async def test_component_of_a_template_stays_if_it_was_linked_by_hand(lab: RevertLab) -> None:
     add = lab.pipeline.add
-    add("TemplateLabFan", name="fan", host=(template := add("TemplateLabHost", name="base")))
+    fan = add("TemplateLabFan", name="fan", host=(template := add("TemplateLabHost", name="base")))
     host = {"object_template": {"id": template}}
     run = await lab.run(upsert("Host", a=host, b=host))
-    add("LabFan", name="fan", host=lab.find("a").id)
-    add("LabFan", name="fan", host=lab.find("b").id, tag=add("LabTag", name="t"))
+    create = partial(lab.pipeline.sandbox.store.get_writer(lab.pipeline.branch).create, "LabFan")
+    copy = {"name": {"value": "fan", "source": fan}}  # As Infrahub does during the create.
+    create(copy | {"host": {"id": lab.find("a").id}})
+    create(copy | {"host": {"id": lab.find("b").id}, "tag": {"id": add("LabTag", name="t")}})
     await lab.revert(run)
     assert lab.list_names("Host") == ["b"]
 
@@ -339,12 +342,16 @@ async def test_label_that_infrahub_derived_is_not_an_edit(lab: RevertLab) -> Non
 
 
 @pytest.mark.slow
-async def test_number_from_the_pool_of_a_template_is_not_an_edit(lab: RevertLab) -> None:
-    template = lab.pipeline.add("TemplateLabHost", mtu_from_resource_pool=lab.pipeline.add("LabTag", name="pool"))
-    run = await lab.run(upsert("Host", h={"object_template": {"id": template}}))
-    lab.edit("h", mtu=9001)  # As Infrahub does during the create.
+async def test_number_from_the_pool_of_a_template_is_an_edit_only_once_it_is_overridden(lab: RevertLab) -> None:
+    pool = lab.pipeline.add("LabTag", name="pool")
+    host = {"object_template": {"id": lab.pipeline.add("TemplateLabHost", mtu_from_resource_pool=pool)}}
+    run = await lab.run(upsert("Host", allocated=host, overridden=host))
+    for node in map(lab.find, ("allocated", "overridden")):  # As Infrahub does during the create.
+        node.values["mtu"] = 9001
+        node.sources = {"mtu": pool}
+    lab.edit("overridden", mtu=9002)
     await lab.revert(run)
-    assert lab.list_names("Host") == []
+    assert lab.list_names("Host") == ["overridden"]
 
 
 @pytest.mark.slow
