@@ -78,6 +78,20 @@ class GraceHistory:
             pending += [other for other in nodes.values() if blocker in _list_needed(other, nodes)]
         return False
 
+    def find_waiting(self, once_mapped: Set[str], nodes: Nodes) -> set[str]:
+        """Return the nodes whose deletes by any source may wait for one of this source's periods.
+
+        Those are the nodes that it has dropped, whatever they need, and the children of all these.
+        """
+        dropped = [nodes[node_id] for node_id in once_mapped - self._described]
+        pending = [node for node in dropped if self._may_be_in_grace(node)]
+        waiting = set()
+        while pending:
+            node = pending.pop()
+            waiting.add(node.id)
+            pending += _list_needed(node, nodes)
+        return waiting | {node.id for node in nodes.values() if node.parent_id in waiting}
+
     def _may_be_in_grace(self, node: Node) -> bool:
         return self.today < self._latest_release.get(node.id, self.today) + GRACE_DAYS
 

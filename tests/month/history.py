@@ -4,7 +4,7 @@ All of it is observed from outside. This imports nothing from the product.
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence, Set
+from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
 from itertools import product
 from typing import Any, NamedTuple, Protocol
@@ -207,6 +207,7 @@ class History:
         self.grace = GraceHistory(model)
         self.supplies = SupplyHistory()
         self.entered = EnteredValues()
+        self.hand_made: set[str] = set()  # The ids of the nodes that people have created.
         self.lost_values: Counter[str] = Counter()  # By kind: those that a source owned in the column that it lacks.
         # By source, object and field: all values that its rows have had.
         self._said: dict[tuple[str, Identity, str], set[Any]] = defaultdict(set)
@@ -225,6 +226,9 @@ class History:
         # By source: the objects of its last pass, and those that are missing since a mass loss.
         self._exported: dict[str, set[Identity]] = defaultdict(set)
         self._mass_lost: dict[str, set[Identity]] = defaultdict(set)
+        # By source: the parent of each object in its last pass, and of each that has left together with its parent.
+        self._parents: dict[str, dict[Identity, Identity]] = defaultdict(dict)
+        self._left_with_parent: dict[str, dict[Identity, Identity]] = defaultdict(dict)
         # By source: the columns that one of its exports has lacked.
         self._missed_columns: dict[str, set[str]] = defaultdict(set)
         # By node id and field. An owner is listed only for as long as it is beyond doubt.
@@ -249,6 +253,7 @@ class History:
     def note_hand_made(self, node: Node) -> None:
         """Note that a person has created a node."""
         self.entered.note_edit(set(), list_entries([node]))
+        self.hand_made.add(node.id)
         self._edited_nodes.add(node.id)
         for field, value in node.values.items():
             if value is not None:
@@ -323,12 +328,21 @@ class History:
                 self._said[source, identity, "parent"].add(item.parent.identity)
         self._note_keys(source, nodes)
         self._note_mass_losses(source, rows.keys(), nodes)
+        self._note_parents(source, rows)
         for (node_id, field), owner in list(self._owners.items()):
             if owner != source or node_id not in nodes or nodes[node_id].identity in self._mass_lost[source]:
                 continue
             row = rows.get(nodes[node_id].identity)
             if row is None or row.exported_values.get(field) is None:
                 del self._owners[node_id, field]
+
+    def _note_parents(self, source: str, rows: Mapping[Identity, Item]) -> None:
+        known = self._left_with_parent[source] | self._parents[source]
+        self._left_with_parent[source] = {}
+        for child, parent in known.items():
+            if child not in rows and parent not in rows:
+                self._left_with_parent[source][child] = parent
+        self._parents[source] = {identity: item.parent.identity for identity, item in rows.items() if item.parent}
 
     def _count_lost_values(self, source: str, nodes: Nodes) -> None:
         column = self.model.sources[source].missing_column
@@ -492,6 +506,16 @@ class History:
     def find_shared(self, source: str) -> set[str]:
         """Return the ids of the nodes that another source has had a row for."""
         return {node_id for node_id, sources in self._interested.items() if sources - {source}}
+
+    def find_in_grace(self, nodes: Nodes) -> set[str]:
+        """Return the ids of the nodes for which a grace period may hold up the other sources too."""
+        [source] = [name for name, settings in self.model.sources.items() if settings.has_grace_period]
+        once_mapped = {node_id for node_id in nodes if source in self._interested[node_id]}
+        return self.grace.find_waiting(once_mapped, nodes)
+
+    def has_left_with_parent(self, source: str, node: Node, parent: Node) -> bool:
+        """Return whether a source lost the rows of an object and its parent in one pass, and still lacks both."""
+        return self._left_with_parent[source].get(node.identity) == parent.identity
 
     def has_succeeded(self, identity: Identity, node: Node) -> bool:
         """Return whether an object has had the key of a node at a time when no source needed that node."""
@@ -673,11 +697,26 @@ class History:
                 yield Difference(item, node, PARENT_FIELDS[item.kind])
         identities = {item.identity for item in items}
         for node in nodes.values():
-            if node.identity not in identities and self._must_remove(source, node):
+            if node.identity not in identities and self._must_remove(source, node, nodes):
                 yield Difference(None, node)
 
-    def _must_remove(self, source: str, node: Node) -> bool:
-        """Return whether a source is the last one that has had a row for a node."""
+    def _must_remove(self, source: str, node: Node, nodes: Nodes) -> bool:
+        """Return whether a source must prune a node without a row.
+
+        A device that it has dropped but spares keeps its ports. A device with ports is left to the source of those.
+        """
+        parent = nodes.get(node.parent_id or "")
+        if parent and parent.identity not in self._exported[source] and not self._is_last_source(source, parent):
+            return False
+        for child in nodes.values():
+            if child.parent_id == node.id and self._interested[child.id] and source not in self._interested[child.id]:
+                return False
+        return self._is_last_source(source, node)
+
+    def _is_last_source(self, source: str, node: Node) -> bool:
+        """Return whether a source is the last one that has had a row for a node, which no person has made."""
+        if node.id in self.hand_made:
+            return False
         others = self._interested[node.id] - {source}
         return source in self._interested[node.id] and all(node.id in self._left[other] for other in others)
 

@@ -13,7 +13,7 @@ from itertools import combinations
 from typing import Any
 
 from tests.month.history import MIN_MASS_LOSS, Difference, Handover, History, Outcome, Reversal, Writes
-from tests.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, SHEET_FIELDS, SOURCES, TAGS
+from tests.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, PORT, SHEET_FIELDS, SOURCES, TAGS
 from tests.month.nodes import Node, Nodes, find_pinned, list_entries
 
 Violations = Iterator[str]
@@ -113,6 +113,14 @@ def a_spared_node_keeps_its_links(history: History, writes: Writes) -> Violation
         for field, peer_id in old.peer_ids.items():
             if peer_id in spared and field not in new.peer_ids:
                 yield f"{old} has lost its {field}, although {writes.after[peer_id]} is not deleted."
+
+
+def a_spared_device_keeps_its_ports(history: History, writes: Writes) -> Violations:
+    """If a device has left a source and stays in Infrahub, for whatever reason, so do the ports that left with it."""
+    for node in writes.deleted:
+        device = writes.after.get(node.parent_id or "") if node.kind == PORT else None
+        if device is not None and history.has_left_with_parent(writes.source, node, device):
+            yield f"{node} was deleted, although {device} stays."
 
 
 def what_people_make_stays(history: History, writes: Writes) -> Violations:
@@ -245,6 +253,7 @@ ON_WRITES = (
     nothing_is_deleted_early,
     a_held_change_waits,
     a_spared_node_keeps_its_links,
+    a_spared_device_keeps_its_ports,
     what_people_make_stays,
     what_a_person_entered_goes_only_by_a_decision,
     a_protected_edit_stays,

@@ -45,7 +45,7 @@ _POLICIES: list[tuple[OnDrift, ...]] = [
 
 
 class Identity(NamedTuple):
-    """What an object is, whatever it is called. The serial is an ordinary attribute, so the product cannot use it."""
+    """What an object is, whatever it is called. The product sees the serial too, but does not match by it."""
 
     kind: str
     serial: str

@@ -10,7 +10,7 @@ from ledger.app.context import Context
 from ledger.app.operator_backend import get_operator_backend
 from ledger.app.ownership.resolve import SelectedValue
 from ledger.app.ownership.transfer import transfer_ownership
-from ledger.app.sync.schedules import trigger_sync, unpause_sync
+from ledger.app.sync.schedules import trigger_sync
 from ledger.app.sync.status import get_sync
 from ledger.core.errors import ConflictError
 from ledger.core.principal import Principal
@@ -98,9 +98,6 @@ class Person:
     async def approve_revert(self, run_id: str) -> None:
         self._log.append("    she approves the revert")
         await self._api.approve(run_id, reason="It was a mistake.", token=self._token)
-
-    async def unpause(self, source: str) -> None:
-        await unpause_sync(self._context, source)
 
     async def transfer(self, old_name: str, new_name: str) -> str | None:
         """Transfer the ownership of a sync, or return why the product refuses."""

@@ -98,8 +98,7 @@ class Month:
     async def run(self, stories: Sequence[Story]) -> None:
         """Run the month, and raise ``AssertionError`` at the first invariant that does not hold."""
         self.log += [str(source) for source in self.model.sources.values()]
-        for source in SOURCES:
-            await self.deliver(source)
+        await self._run_first_syncs()
         pending = self.rng.sample(stories, len(stories))
         for day in range(1, DAYS + 1):
             self.clock.time += timedelta(days=1)
@@ -109,6 +108,21 @@ class Month:
                 await self.run_day(self.rng.choices(SOURCES, _SOURCE_WEIGHTS)[0])
         self.log.append("The end of the month")
         await self._close()
+
+    async def _run_first_syncs(self) -> None:
+        """Load the sources. Before the sheet is added, people fill in the fields of a device that it has too."""
+        for source in SOURCES:
+            if source != ASSETS:
+                await self.deliver(source)
+        row = next(row for row in self.model.sheet if all(row.values.values()))
+        scene = self.build_scene(ASSETS)
+        for name in row.values:
+            node = scene.find_synced_node(row.item)
+            assert node is not None
+            self.note(scene.edit(node, name, f"typed {name}"))
+        await self.deliver(ASSETS)
+        await self.review(ASSETS)
+        await self.deliver(ASSETS)
 
     def _advance_grace_periods(self, *, days: int) -> None:
         self.ledger_clock.advance(days=days)
@@ -401,7 +415,7 @@ class Month:
             self.history.note_repair(source)
 
     async def revert(self, run_id: str, run: Writes, *, is_immediate: bool) -> None:
-        """Revert the run that has made some writes, and schedule its sync again."""
+        """Revert the run that has made some writes."""
         self.log.append(f"  she reverts the last run of {run.source}")
         self.counts["revert"] += 1
         before = self.servers.read_nodes()
@@ -411,7 +425,6 @@ class Month:
         require(AFTER_A_REVERT, self.history, reversal)
         self.history.note_revert(reversal)
         self._recreated.update(node.id for node in reversal.revert.created)
-        await self.person.unpause(run.source)
 
     async def _apply_revert(self, source: str, run_id: str) -> None:
         run = await self.delivery.revert(run_id)

@@ -360,7 +360,7 @@ async def reverted_mistake(month: Month) -> bool:
 
 
 async def late_revert(month: Month) -> bool:
-    """She reverts a run after somebody has edited its work and another source has run. The source then repeats it."""
+    """She reverts a run after somebody has edited its work and another source has run. The source is not corrected."""
     source = month.rng.choice([FACILITIES, *DEVICE_SOURCES, ASSETS])
     mistake = await _deliver_mistakes(month, source)
     if mistake is None:
@@ -454,6 +454,7 @@ async def run_epilogue(month: Month) -> None:
         retired_device_with_typed_values,
         cut_off_export,
         edit_beside_strict_mirror,
+        retired_hand_made_device,
     ):
         month.log.append(f"Afterwards: {story.__name__}")
         await story(month)
@@ -472,6 +473,23 @@ async def row_meets_hand_made_device(month: Month) -> None:
     await month.deliver(scene.source)
     await month.review(scene.source)
     await month.deliver(scene.source)
+
+
+async def retired_hand_made_device(month: Month) -> None:
+    """A source without a grace period adopts a device and gives it a port. It then retires the device."""
+    source = next(name for name in DEVICE_SOURCES if not month.model.sources[name].has_grace_period)
+    scene = month.build_scene(source)
+    site = scene.pick_site()
+    device = month.model.add_device(source, site)
+    site_node = scene.find_synced_node(site)
+    assert site_node is not None
+    scene.create(DEVICE, {"name": device.name, "serial": device.serial, "site": site_node.id})
+    month.note(Event(f"somebody enters {device} in Infrahub, and then it is added"))
+    await month.deliver(source)
+    month.model.remove(device)
+    month.note(Event(f"{device} is retired"))
+    await month.deliver(source)
+    await month.review(source)
 
 
 async def retired_device_with_typed_values(month: Month) -> None:

@@ -38,8 +38,9 @@ def require_true_verdicts(
         rejected=rejected,
         in_doubt=before.keys() if has_faulty_row else set(),
         ambiguous=_find_namesakes(before),
-        shared=history.find_shared(source),
-        in_grace=before.keys() if settings.has_grace_period else set(),
+        shared=_include_children(history.find_shared(source), before),
+        adopted=_include_children(history.hand_made, before),
+        in_grace=before.keys() if settings.has_grace_period else history.find_in_grace(before),
         needed=_find_needed(outcome.nodes) | _find_sensors_of_dropped_places(outcome.nodes, with_row),
         undelivered=before.keys() if outcome.had_fault else _find_deleted(proposed),
         has_older_request=bool(outcome.earlier_requests or proposed),
@@ -66,8 +67,12 @@ def _find_deleted(changes: Iterable[Held]) -> set[str]:
 
 def _find_doubted(held: Sequence[Held], nodes: Nodes) -> set[str]:
     """Return the nodes whose row id another row seems to have taken, and their children. That row may be theirs."""
-    doubted = {change.target for change in held if change.is_doubted_rename}
-    return {node.id for node in nodes.values() if node.id in doubted or node.parent_id in doubted}
+    return _include_children({change.target for change in held if change.is_doubted_rename}, nodes)
+
+
+def _include_children(node_ids: Set[str], nodes: Nodes) -> set[str]:
+    """Return the ids of some nodes, and of their children."""
+    return {node.id for node in nodes.values() if node.id in node_ids or node.parent_id in node_ids}
 
 
 def _find_namesakes(nodes: Nodes) -> set[str]:
