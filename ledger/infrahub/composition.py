@@ -13,6 +13,7 @@ The classification uses only the relationships in the schema, and never the name
 * A *cable* is a standalone object whose only purpose is to connect ports. A cable has a list of ports, and each port
   can have at most one cable. Some other kinds have similar lists, but are not cables. A platform's list can contain
   whole devices. A site or a VLAN has other purposes, because other relationships in the schema point to it too.
+* Some schemas let a port have several cables. Such a *shared* cable is a part of its ports too, but occupies neither.
 """
 
 from functools import cache
@@ -51,7 +52,7 @@ class Composition:
         end = self._schema.kinds[link.holder.kind].relationships[link.field]
         if end.cardinality == "one":
             return self.is_part_of_peer(link)
-        return self.is_cable_end(link)
+        return self.is_cable_end(link) or self.is_shared_cable_end(link)
 
     def stays_with_peer(self, link: Link) -> bool:
         """Return whether a link leads from a port to its declared parent, or from a cable or an address to a port.
@@ -69,6 +70,14 @@ class Composition:
     def is_cable_end(self, link: Link) -> bool:
         """Return whether a link leads from a cable to a port. The number of its ends does not matter."""
         return self.is_exclusive_member(link) and self._is_cable(link.holder.kind, link.field, link.peer.kind)
+
+    def is_shared_cable_end(self, link: Link) -> bool:
+        """Return whether a link leads from a cable to a port, in a schema whose ports can have several cables."""
+        end = self._schema.kinds[link.holder.kind].relationships[link.field]
+        reverse = self._schema.find_reverse(end, link.peer.kind)
+        if end.cardinality != "many" or reverse is None or reverse.cardinality != "many":
+            return False
+        return self._is_cable(link.holder.kind, link.field, link.peer.kind)
 
     def has_cable_ends(self, kind: str, name: str) -> bool:
         """Return whether a relationship of a kind is the list of a cable's ports, even if it has no port yet."""
