@@ -101,7 +101,7 @@ def _pair_with_holders(
     holders: dict[str, list[NodeRecord]] = defaultdict(list)
     for node in context.destination.get_nodes(kind):
         serial = read_serial(node.values.get(name))
-        if serial in rows:
+        if serial is not None and serial in rows:
             holders[serial].append(node)
     if not holders:
         return
