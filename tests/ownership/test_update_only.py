@@ -266,7 +266,8 @@ async def test_host_of_a_port_is_compared_with_the_objects_and_not_with_similar_
 
 async def test_ordinary_entry_creates_children_of_enriched_objects(team: AssetTeam) -> None:
     ports = entry("LabPort", "hosts", ["host", "name"], NESTED_HOST, mapped("name"), for_each="ports")
-    run = await team.sync_sheet(host("SW1.corp.example", ""), host("printer", ""), mapping=[HOSTS, ports])
+    switch = {"name": "SW1.corp.example", "ports": [{"name": "console"}]}
+    run = await team.sync_sheet(switch, host("printer", ""), mapping=[HOSTS, ports])
     (create,) = (operation for operation in operations(run) if operation.action == "create")
     assert create.identity["host"]["identity"] == {"name": "sw1"}
     assert (run.findings, run.counts["skip"]) == ((), 1)
