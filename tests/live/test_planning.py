@@ -138,7 +138,7 @@ def test_manual_edit_and_manual_create_are_refused(live_program: LiveProgram) ->
     names = [f"{live_program.branch.name}-{suffix}" for suffix in ("updated", "created")]
     live_program.branch.query(TAG_UPSERT, {"name": names[0], "text": "old"})
     rows = {"tags": [{"name": name, "description": "new"} for name in names]}
-    planned = live_program.plan(write_config(live_program.folder, rows, TAG_MAPPING).path)
+    planned = live_program.plan(write_config(live_program.folder, rows, TAG_MAPPING).path, "--overwrite-edits")
     for name in names:
         live_program.branch.query(TAG_UPSERT, {"name": name, "text": "by hand"})
 
