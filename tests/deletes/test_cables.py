@@ -236,23 +236,22 @@ def test_destroy_removes_all_cables_without_a_question(site: Site) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("way", "is_moved_by_hand"), [("document", False), ("document", True), ("rows", False)])
-def test_repatch_needs_nobody(site: Site, way: str, is_moved_by_hand: bool) -> None:
+@pytest.mark.parametrize("way", ["document", "rows"])
+def test_repatch_needs_nobody(site: Site, way: str) -> None:
     site.cli.declare(EXEMPT)
     site.sync(way, CABLES, prune_after="1h")
-    if is_moved_by_hand:
-        site.edit("a", connected_endpoints=[site.find("p1"), site.find("p7")])
     site.sync(way, WITHOUT_A | {"new": [1, 7]}, prune_after="1h")
     assert site.read_cables() == WITHOUT_A | {"new": [1, 7]}
     site.expect_no_drift()
 
 
 @pytest.mark.slow
-def test_replacement_of_a_cable_that_was_moved_by_hand_waits(site: Site) -> None:
+@pytest.mark.parametrize("way", ["document", "rows"])
+def test_replacement_of_a_cable_that_was_moved_by_hand_waits(site: Site, way: str) -> None:
     site.cli.declare(EXEMPT)
-    site.sync("rows", CABLES)
+    site.sync(way, CABLES)
     site.edit("a", connected_endpoints=[site.find("p1"), site.find("p7")])
-    site.sync("rows", WITHOUT_A | {"new": [1, 7]}, code=7)
+    site.sync(way, WITHOUT_A | {"new": [1, 7]}, code=7)
     assert site.read_cables() == WITHOUT_A | {"a": [1, 7]}
 
 
