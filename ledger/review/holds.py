@@ -7,7 +7,7 @@ hold because it overwrites a manual edit. A review lists the affected changes un
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from ledger.core.text import join_reasons
+from ledger.core.text import join_reasons, split_sentences
 from ledger.plan.holds import Hold, HoldCause, label_cause, select_holds
 from ledger.plan.saved import Resource
 
@@ -27,8 +27,14 @@ class HeldChanges(NamedTuple):
 
     @property
     def reason(self) -> str:
-        """A clause that completes "They wait, because ..."."""
-        return join_reasons(hold.reason for hold in self.holds)
+        """A clause that completes "They wait, because ...". Advice that several holds share follows the last one."""
+        clauses: dict[str, None] = {}  # An ordered set.
+        for hold in self.holds:
+            *sentences, last_clause = split_sentences(hold.reason)
+            for clause in [*(sentence.removesuffix(".") for sentence in sentences), last_clause]:
+                clauses.pop(clause, None)
+                clauses[clause] = None
+        return join_reasons(clauses)
 
 
 def group_by_cause(holds: Sequence[Hold], changes: Iterable[Resource]) -> list[HeldChanges]:

@@ -77,7 +77,7 @@ _CONFLICT_HEADINGS: Mapping[ConflictStatus, tuple[str, str]] = {
     "overruled": ("Conflicts that this source loses by precedence or a person's choice ({:,}): left alone", "bold"),
 }
 
-_MAX_HOLD_TEXT_LENGTH = 1000
+_MAX_REQUEST_LINE_LENGTH = 1000
 
 _ShownFields = Literal["none", "attributes", "all"]
 """What is shown of an object that is deleted. ``all`` includes its links."""
@@ -539,7 +539,7 @@ def print_holds(
     if ledger.outdated:
         printer.add_line(Text(f"!! {ledger.outdated}", style="yellow"), 2)
     for line in _describe_request(approval, ledger.successor) if approval else ():
-        printer.add_line(Text(shorten_text(line, _MAX_HOLD_TEXT_LENGTH)), 2)
+        printer.add_line(Text(shorten_text(line, _MAX_REQUEST_LINE_LENGTH)), 2)
     for section in _list_hold_sections(saved, holds, resources):
         changes = section.changes
         for text in section.heading:
@@ -670,7 +670,7 @@ def _list_hold_sections(saved: SavedPlan, holds: Sequence[Hold], resources: Sequ
             message = f"{verdict}, because {group.reason}"
         else:
             message = join_reasons([f"{verdict}, for the following reasons", group.reason])
-        message = shorten_text(f"{message}.", _MAX_HOLD_TEXT_LENGTH)
+        message = shorten_text(f"{message}.")
         if not group.changes and not lost.changes and not _has_changes(saved, holds, group.label):
             message += " Approving or rejecting applies to the whole plan."
         headline, *details = split_sentences(message)

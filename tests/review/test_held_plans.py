@@ -130,3 +130,16 @@ def test_hold_of_an_older_plan_explains_any_loss_and_keeps_its_bytes() -> None:
     hold = Hold.model_validate_json(recorded)
     assert select_holds([hold], "mass_delete", keeps_object=True) == [hold]
     assert hold.model_dump_json() == recorded
+
+
+def test_reasons_for_many_kinds_are_all_shown_and_their_advice_only_once(tmp_path: Path) -> None:
+    operations = [create("LabHost", {"name": "sw1"}, {"name": "sw1"})]
+    coverage = [line.model_copy(update={"hold": "similar_key"}) for line in cover(operations, {})]
+    findings = [f"The new Lab{number} 'st. louis' looks like 'St. Louis', which is in Infrahub" for number in range(20)]
+    holds = [Hold(cause="similar_key", reason=f"{finding}. Confirming creates it") for finding in findings]
+    header = PlanHeader(config_version="1", source_snapshot=[], delete_operations_computed=True, holds=holds)
+    write_plan_artifact(tmp_path, header, operations, created_at=CREATED_AT, coverage=coverage)
+
+    review = " ".join(render_markdown(read_saved_plan(tmp_path)).split())
+    assert ". · ".join([*findings, "Confirming creates it."]) in review
+    assert review.count("Confirming creates it") == 1
