@@ -186,6 +186,6 @@ async def _read_templates(
         return {}
     names = list(template.attributes)
     for name, relationship in template.relationships.items():
-        if relationship.kind in ("Attribute", "Generic", "Profile"):
+        if relationship.kind in ("Attribute", "Generic", "Parent", "Profile"):
             names.append(name)
     return await NodeLookup(reader, schema).read((template.kind, template_id, names) for template_id in sorted(ids))

@@ -24,9 +24,9 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Any
 
-from ledger.core.schema import NAMESPACE_FIELD, POOL_SUFFIX, TEMPLATE_FIELD, Kind
+from ledger.core.schema import NAMESPACE_FIELD, POOL_SUFFIX, TEMPLATE_FIELD, TEMPLATE_PREFIX, Kind
 from ledger.infrahub.metadata import ObjectMetadata, ValueMetadata
-from ledger.infrahub.nodes import get_pointers
+from ledger.infrahub.nodes import ObservedObject, get_pointers
 from ledger.plan.values import is_blank, same_value
 
 PASSWORD: Any = object()
@@ -107,11 +107,16 @@ def _find_link_origin(evidence: Evidence, name: str, peer_id: str, supplied: Ite
 
     if name == TEMPLATE_FIELD or _is_allocated(evidence, name, recorded):
         return Origin.TEMPLATE
-    for template in evidence.metadata.templates:
-        has_field = name in template.one or name in template.many
-        if has_field and any(peer.id == peer_id for peer in get_pointers(template, name)):
-            return Origin.TEMPLATE
+    if any(_has_copied_link(template, name, peer_id) for template in evidence.metadata.templates):
+        return Origin.TEMPLATE
     return Origin.PERSON
+
+
+def _has_copied_link(template: ObservedObject, name: str, peer_id: str) -> bool:
+    """Return whether a template has the same peer, or is a part of another template, as a port's is of a device's."""
+    if name not in template.one and name not in template.many:
+        return False
+    return any(peer.id == peer_id or peer.kind.startswith(TEMPLATE_PREFIX) for peer in get_pointers(template, name))
 
 
 def _is_derived_label(evidence: Evidence, name: str, value: Any) -> bool:

@@ -345,3 +345,18 @@ def test_sync_makes_the_second_pass(lab: DocumentLab, cli_database: Path) -> Non
     (cli.folder / "hosts.json").write_text(json.dumps([HOST, upsert("Fan", f={"host": "#h"})]))
     result = cli.read(0, "sync", "--document", "hosts.json", "--name", "hosts", "--yes")
     assert (len(result["earlier_runs"]), lab.list_names("Fan")) == (1, ["f"])
+
+
+@pytest.mark.parametrize(("is_copy", "causes"), [(True, []), (False, ["unconfirmed_delete"])], ids=["copy", "by hand"])
+async def test_unlisted_copy_is_deleted_without_a_question(lab: DocumentLab, is_copy: bool, causes: list[str]) -> None:
+    pipeline = lab.pipeline
+    template_host = pipeline.add("TemplateLabHost", template_name="u")
+    template_port = pipeline.add("TemplateLabPort", template_name="e3", name="e3", host=template_host)
+    host = pipeline.add("LabHost", name="h", object_template=template_host)
+    name = {"value": "e3", "source": template_port} if is_copy else {"value": "e3"}
+    pipeline.sandbox.store.get_writer(pipeline.branch).create("LabPort", {"name": name, "host": {"id": host}})
+
+    run = await lab.compile(reconcile("Port", scope={"host": "h"}))
+
+    assert run.parts[-1].deletes_count == 1
+    assert [hold.cause for hold in run.parts[-1].holds] == causes

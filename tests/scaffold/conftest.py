@@ -19,6 +19,7 @@ from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
 from producers.config_loader import load_configuration
+from producers.planner.result import Plan
 from producers.planner.sync import make_plan
 from producers.scaffold.schema import apply_extension
 from scripts.paths import ROOT
@@ -132,18 +133,24 @@ class Trial:
         self.unextended = unextended
         return sandbox
 
-    def plan(self) -> tuple[PlannedOperation, ...]:
-        """Return the operations of a plan that must have no problem."""
+    def make_plan(self) -> Plan:
+        """Return a plan that must have no problem."""
 
-        async def make() -> tuple[PlannedOperation, ...]:
+        async def make() -> Plan:
             settings = InfrahubSettings(url=self.environment["INFRAHUB_ADDRESS"], branch="main", token=SecretStr(TOKEN))
             async with open_reader(settings) as reader:
                 request = build_request(reader, self.folder / "runs")
-                run = await make_plan(load_configuration(self.folder / "config.yml"), request, environ=self.environment)
-            assert not run.findings
-            return operations(run)
+                return await make_plan(
+                    load_configuration(self.folder / "config.yml"), request, environ=self.environment
+                )
 
-        return asyncio.run(make())
+        run = asyncio.run(make())
+        assert not run.findings
+        return run
+
+    def plan(self) -> tuple[PlannedOperation, ...]:
+        """Return the operations of the first part of a plan that must have no problem."""
+        return operations(self.make_plan())
 
     def list_creates(self, kind_name: str) -> dict[str, Row]:
         """Return the fields of each planned object of a kind by name. A peer is represented by its name."""

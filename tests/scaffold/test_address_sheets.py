@@ -8,6 +8,7 @@ import yaml
 
 from tests.scaffold.conftest import Trial, load_library
 from tests.scaffold.second_source import add_inventory, init, list_updating_entries
+from tests.support.plans.planning import operations
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
@@ -64,10 +65,13 @@ def test_existing_addresses_get_their_ports(trial: Trial) -> None:
 
 
 @pytest.mark.usefixtures("sandbox")
-def test_address_that_exists_with_another_length_gets_a_warning(trial: Trial) -> None:
+def test_address_that_exists_with_another_length_gets_a_warning_and_waits(trial: Trial) -> None:
     output = init(trial, "ips.csv", "IP Address,Mask\n10.0.0.1,24\n10.0.0.2,30\n", "--create")
     assert "objects that match no row: IpamIPAddress (3)" in output
-    assert list(list_planned_ports(trial)) == ["10.0.0.2/30"]
+    held = trial.make_plan().held
+    assert held is not None
+    assert [hold.cause for hold in held.holds] == ["similar_key"]
+    assert [operation.identity["address"] for operation in operations(held)] == ["10.0.0.2/30"]
 
 
 def test_folder_of_three_sheets_arrives_linked_and_names_the_rows_that_do_not_fit(trial: Trial) -> None:
