@@ -113,7 +113,7 @@ def _confirm(result: Transfer) -> bool:
 def _describe_consequence(release: Transfer) -> str:
     return (
         f"Other sources that map these fields will overwrite the values from {release.source} when they next sync, "
-        "even with an empty value."
+        "even with an empty value. The values from a document or a snapshot count as manual edits instead."
     )
 
 

@@ -4,6 +4,7 @@ Start with ``rules``, which has a worked example and defines the terms. It build
 ``releases``. The other modules each cover one subject:
 
 - ``origins`` decides whether a person has entered a value.
+- ``retired_documents`` finds the values that count as entered because their document was retired.
 - ``reverts`` restores ownership when a run is reverted.
 - ``transfers`` moves ownership from one source to another.
 - ``disputes`` records a person's choice between conflicting values.

@@ -53,7 +53,7 @@ def read_metadata_of_edits(context: PlanningContext, drafts: Iterable[Draft]) ->
 
 def _seems_entered(context: PlanningContext, node: NodeRecord, name: str) -> bool:
     """Return whether a field has something in addition to its baseline. What replaces a baseline is always an edit."""
-    baseline = context.claims.get_baseline(node.id)
+    baseline = context.claims.get_supplied_baseline(node.id)
     if not is_blank(baseline.values.get(name)) or baseline.links.get(name):
         return False
     if name in node.values:
