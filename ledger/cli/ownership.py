@@ -58,7 +58,7 @@ def release(
     """Make a retired source give up the objects and fields that it owns.
 
     This command changes nothing in Infrahub. But other sources that map the same fields can then overwrite or erase the
-    values.
+    values. The values from a document or a snapshot count as manual edits instead.
     """
     confirm = _build_prompt(yes=yes)
     result = call_app(

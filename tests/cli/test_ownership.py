@@ -150,10 +150,11 @@ def test_documented_restore_of_a_snapshot_leaves_no_rival_source(cli: CommandLin
     cli.sandbox.store.delete(next(key for key, node in nodes.items() if node.values["name"] == "a"), branch=cli.branch)
 
     page = (ROOT / "docs/reference/documents.md").read_text(encoding="utf-8")
-    for command in re.findall(r"(?m)^    apply-ledger (.* restore)$", page):
+    for command in re.findall(r"(?m)^    apply-ledger (.* restore\b.*)$", page):
         cli.expect(0, *command.split(), "--branch", cli.branch, "--url", cli.sandbox.url, "--yes")
     cli.source(*make_tags("abcd", "new"))
-    cli.sync("--prune")
+    cli.expect(7, *SYNC, "--prune")  # The tag a has a new id, so only the snapshot has supplied its description.
+    cli.sync("--prune", "--overwrite-edits")
 
     nodes = cli.sandbox.store.branches[cli.branch].nodes
     tags = {node.values["name"]: node.values["description"] for node in nodes.values() if node.values["description"]}
