@@ -117,7 +117,7 @@ def test_sheet_updates_its_matches_and_reports_the_other_rows(
     assert "2 rows will have a problem" in output
     assert "sw3.b.example" in output
     assert output.endswith("next: apply-ledger sync second --continue-on-error\n")
-    assert "PRINTER" in trial.run("sync", "--yes", "--continue-on-error", code=0)
+    assert "PRINTER" in trial.run("sync", "--yes", "--continue-on-error", "--overwrite-edits", code=0)
     assert read_values(sandbox, "DcimDevice", "serial_number") == {
         "sw1": "A1",
         "sw2": "A2",
