@@ -139,7 +139,8 @@ class Trial:
         async def make() -> Plan:
             settings = InfrahubSettings(url=self.environment["INFRAHUB_ADDRESS"], branch="main", token=SecretStr(TOKEN))
             async with open_reader(settings) as reader:
-                request = build_request(reader, self.folder / "runs")
+                # It is made without the ledger, so even the values that a sync has written look like manual edits.
+                request = build_request(reader, self.folder / "runs", overwrite_edits=True)
                 return await make_plan(
                     load_configuration(self.folder / "config.yml"), request, environ=self.environment
                 )
