@@ -84,7 +84,7 @@ async def test_real_change_is_not_shown_as_unchanged_without_a_check(lab: Lab) -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("first", "second"), [(Policy(), UNCHECKED), (UNCHECKED, Policy())])
+@pytest.mark.parametrize(("first", "second"), [(Policy(), UNCHECKED), (UNCHECKED, Policy(freshness="objects"))])
 async def test_each_attempt_of_a_run_has_its_own_check(lab: Lab, first: Policy, second: Policy) -> None:
     await lab.sync("a", {"Host": {"g": {"note": "old"}, "h": {"note": "old"}}})
     run = await lab.plan("a", {"Host": {"g": {"note": "new"}, "h": {"note": "new"}}})

@@ -241,7 +241,7 @@ async def test_colliding_create_is_rejected_or_skipped(tmp_path: Path) -> None:
         await plan(loaded, destination, tmp_path)
     assert [finding.code for finding in caught.value.findings] == ["DestinationIdentityCollisionError"]
     assert "not part of the key: fqdn" in str(caught.value)
-    run = await plan(loaded, destination, tmp_path, continue_on_error=True)
+    run = await plan(loaded, destination, tmp_path, continue_on_error=True, overwrite_edits=True)
     assert run.counts == {"create": 1, "update": 1, "remove": 0, "skip": 2, "none": 0}
 
 

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from ledger.core.exit_codes import ExitCode
 from ledger.plan.coverage import CoverageLine
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled
@@ -167,3 +168,17 @@ async def test_link_that_is_left_out_undoes_no_edit(lab: Lab) -> None:
     inventory["Campus"]["2"] = {"name": "new", "hosts": None}
     run = await lab.plan("a", inventory, continue_on_error=True, **HOLD)
     assert (run.counts["update"], list_holds(run)) == (1, [])
+
+
+@pytest.mark.slow
+async def test_campus_keeps_a_host_of_another_source_while_the_takeover_of_that_host_waits(lab: Lab) -> None:
+    await lab.sync("a", {"Campus": {"north": {}, "south": {}}, "Host": {"h": {"place": "north"}}})
+    lab.edit("h", note="typed")
+    campuses = {"north": {"hosts": []}, "south": {"hosts": ["h"]}}
+    rows: Inventory = {"Campus": campuses, "Host": {"h": {"note": "new"}, "other": {}}}
+
+    run = await lab.plan("b", rows, force_conflicts=True)
+
+    assert run.held is not None
+    assert await lab.apply(run) is ExitCode.DONE
+    assert lab.get_peers("h", "place") == {"north"}
