@@ -228,7 +228,7 @@ def test_too_many_deletes_of_a_remote_document_wait_for_an_approver(remote: Comm
     for number in range(101):
         remote.sandbox.store.create("BuiltinTag", {"name": f"tag{number}"}, branch=remote.branch)
     (remote.folder / "tags.yml").write_text('- {"@type": reconcile, object: BuiltinTag, value: {new: {name: new}}}')
-    options = "--yes", "--prune", "--allow-rowcount-drop"
+    options = "--yes", "--prune", "--allow-rowcount-drop", "--overwrite-edits"
     result = remote.read(7, "sync", "--document", "tags.yml", "--name", "tags", *options)
     request = result["held_run"]["approval"]["request"]
     assert (request["needs_approver"], [hold["limit"] for hold in request["holds"]]) == (True, [100])

@@ -180,6 +180,8 @@ async def revert_with_a_stop(session: Session) -> None:
     await session.window.open(f"/bindings/1/runs/{run_id}/resume")
     await session.submit_with_reason("Resume this run", "The resume command is queued")
     assert (await app.wait(run_id)).state is RunState.APPLIED
+    for switch in ("sw1", "sw2"):  # Otherwise the next sync asks whether to repeat the change.
+        session.net.rows[switch]["note"] = "first"
 
 
 @submits("supply_macros.html", "resolve.html")
