@@ -10,7 +10,7 @@ import structlog
 from consumers.writer.history import RunHistory, read_history
 from consumers.writer.lease import LeaseGuard, LeaseKeeper
 from consumers.writer.log import RunLog
-from ledger.audit.witness import Witness
+from ledger.audit.integrity.witness import Witness
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.infrahub.branches import BranchClient

@@ -27,7 +27,7 @@ from consumers.writer.run import RunOutcome, execute_command
 from consumers.writer.server import require_single_binding
 from consumers.writer.session import WriterSession
 from consumers.writer.settings import Failpoint, WriterHooks, WriterSettings
-from ledger.audit.witness import Witness
+from ledger.audit.integrity.witness import Witness
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import RefusalError, UnavailableError
 from ledger.core.principal import WRITER, Principal

@@ -21,7 +21,7 @@ from urllib.parse import parse_qsl, urlencode, urlsplit
 import structlog
 
 from ledger.app.settings import Settings, load_settings
-from ledger.audit.witness import Witness
+from ledger.audit.integrity.witness import Witness
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, ForbiddenError
 from ledger.core.principal import Principal
 from ledger.database.connections import parse_hosts

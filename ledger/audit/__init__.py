@@ -1,10 +1,5 @@
 """Query and verify the ledger.
 
-The ``history`` module reports who wrote what and when, and ``verify`` detects tampering. The ``checkpoint`` and
-``export`` modules produce evidence that can be checked without the database.
+The ``history`` package reports who wrote what and when, ``integrity`` detects tampering, and ``report`` combines both
+in the audit report. The ``drift`` module compares the ledger with Infrahub, to find manual edits.
 """
-
-from collections.abc import Callable
-
-Progress = Callable[[int, int], None]
-"""A callback that receives the number of events read and the total."""

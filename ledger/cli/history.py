@@ -16,14 +16,22 @@ from ledger.app.operator_backend import get_operator_backend
 from ledger.app.reports import history as queries
 from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
-from ledger.audit.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
-from ledger.audit.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
-from ledger.audit.found_values import FoundDeletion, FoundValue
-from ledger.audit.history import Blame, FieldBlame, History, HistoryEntry, KeptEdit, TimelineItem, ValueChange
-from ledger.audit.keeps import KeepDecision, KeptObject
-from ledger.audit.lookup import AmbiguousNameError
-from ledger.audit.reasons import parse_reason
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.changes import ChangeFilter, FieldChange, label_equal_values, stream_csv
+from ledger.audit.history.claims import UNCONFIRMED_ADVICE, UnconfirmedValue, label_claim
+from ledger.audit.history.found_values import FoundDeletion, FoundValue
+from ledger.audit.history.keeps import KeepDecision, KeptObject
+from ledger.audit.history.lookup import AmbiguousNameError
+from ledger.audit.history.object_history import (
+    Blame,
+    FieldBlame,
+    History,
+    HistoryEntry,
+    KeptEdit,
+    TimelineItem,
+    ValueChange,
+)
+from ledger.audit.history.reasons import parse_reason
+from ledger.audit.history.signoff import Signoff
 from ledger.cli.exports import ExportOptions, check_export_options
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (

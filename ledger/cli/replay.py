@@ -11,8 +11,8 @@ from ledger.app.context import Context
 from ledger.app.reports import history as queries
 from ledger.app.reports.history import ChangeRecord, EventFilter, StateRecord
 from ledger.audit.bounds import Bound, parse_bound
-from ledger.audit.changes import ChangeFilter
-from ledger.audit.records import event_to_dict
+from ledger.audit.history.changes import ChangeFilter
+from ledger.audit.integrity.records import event_to_dict
 from ledger.cli.exports import VERIFY_OPTIONS, ExportOptions, check_export_options
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (

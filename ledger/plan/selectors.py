@@ -10,7 +10,8 @@ All of these forms select the same interface::
     18a3f0c2-...                        the node id
 
 :func:`parse_selector` parses these forms. :class:`ObjectIndex` then finds the object in a plan or in a list of
-conflicts. To search the ledger instead, use ``ledger.audit.lookup``, which also matches former names and field values.
+conflicts. To search the ledger instead, use ``ledger.audit.history.lookup``, which also matches former names and
+field values.
 """
 
 import json

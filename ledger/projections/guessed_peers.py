@@ -25,8 +25,8 @@ then plugs a cable into ``sw1 / eth0``. The ports have not been synced since the
 looks up its port ``eth0`` in the ownership records.
 
 Ownership records do not change while a run is writing, so the guesses do not depend on how events are batched (G9).
-This module cannot identify an object that first appears in a later event. ``identify_peers`` in ``ledger.audit.links``
-identifies such objects when the history is read.
+This module cannot identify an object that first appears in a later event. ``identify_peers`` in
+``ledger.audit.history.links`` identifies such objects when the history is read.
 """
 
 from collections import defaultdict

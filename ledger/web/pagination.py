@@ -16,7 +16,7 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, AwareDatetime
 from starlette.responses import Response, StreamingResponse
 
-from ledger.audit.changes import ChangeFilter, FieldChange, list_changes
+from ledger.audit.history.changes import ChangeFilter, FieldChange, list_changes
 from ledger.core.errors import UsageError
 from ledger.core.models import Page
 from ledger.lifecycle.run import Run

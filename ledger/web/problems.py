@@ -14,7 +14,7 @@ from starlette.requests import ClientDisconnect
 from starlette.responses import Response
 
 from ledger.app.tokens import redact_tokens
-from ledger.audit.lookup import AmbiguousNameError
+from ledger.audit.history.lookup import AmbiguousNameError
 from ledger.core.errors import (
     MAX_LISTED_FINDINGS,
     ApplyLedgerError,

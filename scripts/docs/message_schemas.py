@@ -6,7 +6,7 @@ from typing import Any
 
 from pydantic.json_schema import models_json_schema
 
-from ledger.audit.feed import FeedMessage, OperationMessage, RunMessage
+from ledger.audit.history.feed import FeedMessage, OperationMessage, RunMessage
 from ledger.events.catalog import EVENT_KINDS
 from ledger.events.commit import PlanCommit
 from ledger.kafka.messages import COMMIT_TYPE, EVENT_TYPE, OPERATION_TYPE, RUN_TYPE

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from ledger.audit.keys import KeyFolder
+from ledger.audit.integrity.keys import KeyFolder
 from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import create_audit_database

@@ -13,12 +13,12 @@ import pytest
 from pydantic import SecretStr
 
 from ledger.app.tokens import generate_token
-from ledger.audit import changes
 from ledger.audit.bounds import parse_bound
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
-from ledger.audit.checkpoint import publish_checkpoint
-from ledger.audit.keys import KeyFolder
-from ledger.audit.report import stream_report
+from ledger.audit.history import changes
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
+from ledger.audit.integrity.checkpoint import publish_checkpoint
+from ledger.audit.integrity.keys import KeyFolder
+from ledger.audit.report.render import stream_report
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.principal import Principal
 from ledger.events.bodies.destination import LossAccepted

@@ -11,7 +11,7 @@ import pytest
 from ledger.app.context import Context
 from ledger.app.reports.audit import publish_checkpoints, verify, verify_on_server
 from ledger.app.settings import Settings
-from ledger.audit.checkpoint import (
+from ledger.audit.integrity.checkpoint import (
     CheckpointScheduler,
     PublishedCheckpoint,
     count_unsigned_events,
@@ -19,8 +19,8 @@ from ledger.audit.checkpoint import (
     publish_checkpoint,
     read_checkpoint,
 )
-from ledger.audit.keys import KeyFolder, load_public_key
-from ledger.audit.verify import Check, verify_binding
+from ledger.audit.integrity.keys import KeyFolder, load_public_key
+from ledger.audit.integrity.verify import Check, verify_binding
 from ledger.core.errors import (
     ApplyLedgerError,
     ConfigurationError,
@@ -294,7 +294,7 @@ async def test_worker_reports_a_failure_until_it_recovers(
         else:
             stop.set()
 
-    monkeypatch.setattr("ledger.audit.checkpoint.wait_unless_stopped", between_passes)
+    monkeypatch.setattr("ledger.audit.integrity.checkpoint.wait_unless_stopped", between_passes)
     await scheduler.run(copy, asyncio.Event())
 
     assert problems == [f"There is no signing key in {keys.path}.", ""]

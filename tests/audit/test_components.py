@@ -7,7 +7,7 @@ import pytest
 
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
-from ledger.audit.changes import ChangeFilter
+from ledger.audit.history.changes import ChangeFilter
 from ledger.core.schema import parse_schema
 from ledger.events.bodies.destination import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory

@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from ledger.audit.history import Blame, History, get_blame, get_history
-from ledger.audit.lookup import find_nodes
-from ledger.audit.state import list_state_changes, list_states
+from ledger.audit.history.lookup import find_nodes
+from ledger.audit.history.object_history import Blame, History, get_blame, get_history
+from ledger.audit.history.state import list_state_changes, list_states
 from ledger.core.schema import parse_schema
 from ledger.events.commit import Policy
 from ledger.infrahub.cascades import read_graph_for_review
@@ -264,7 +264,8 @@ async def test_deleted_object_has_one_line_unless_verbose(scene: Scene, command:
     assert (verbose.count("  delete  "), "by hand" in verbose) == (len(fields), True)
     assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
 
-    command.monkeypatch.setattr("ledger.audit.changes.PAGE_SIZE", 1)  # The fields of an object span several pages.
+    # The fields of an object span several pages.
+    command.monkeypatch.setattr("ledger.audit.history.changes.PAGE_SIZE", 1)
     assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
     command.monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)

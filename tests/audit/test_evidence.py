@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from ledger.app.reports.drift import find_drift
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
-from ledger.audit.history import get_history
-from ledger.audit.report import stream_report
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
+from ledger.audit.history.object_history import get_history
+from ledger.audit.report.render import stream_report
 from ledger.events.commit import Policy
 from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.plan.coverage import CoverageLine, Difference, MappingEntry, Providers

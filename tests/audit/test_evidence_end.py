@@ -4,8 +4,8 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.audit.evidence import get_export_end
-from ledger.audit.verify import VerifyReport
+from ledger.audit.integrity.verify import VerifyReport
+from ledger.audit.report.evidence import get_export_end
 from ledger.core.errors import NotFoundError
 
 

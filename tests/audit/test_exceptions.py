@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock, patch
 import pytest
 
 from consumers.writer.writer import publish_policy
-from ledger.audit.changes import ChangeFilter
-from ledger.audit.report import stream_report
-from ledger.audit.verify import verify_binding
+from ledger.audit.history.changes import ChangeFilter
+from ledger.audit.integrity.verify import verify_binding
+from ledger.audit.report.render import stream_report
 from ledger.core.principal import Principal
 from ledger.events.bodies.base import Body
 from ledger.events.bodies.branches import DeliveryFailed

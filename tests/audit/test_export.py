@@ -13,10 +13,10 @@ import pyarrow.parquet as pq
 import pytest
 from cryptography.exceptions import InvalidSignature
 
-from ledger.audit.checkpoint import publish_checkpoint
-from ledger.audit.export import export_binding, read_export_checkpoint, verify_export
-from ledger.audit.keys import KeyFolder, PublicKey
-from ledger.audit.verify import Check, VerifyReport
+from ledger.audit.integrity.checkpoint import publish_checkpoint
+from ledger.audit.integrity.export import export_binding, read_export_checkpoint, verify_export
+from ledger.audit.integrity.keys import KeyFolder, PublicKey
+from ledger.audit.integrity.verify import Check, VerifyReport
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit import feed
-from ledger.audit.feed import OperationMessage, RunMessage, iter_feed, split_message
+from ledger.audit.history import feed
+from ledger.audit.history.feed import OperationMessage, RunMessage, iter_feed, split_message
 from ledger.core.principal import Principal
 from ledger.events.bodies.operations import Effect, WriteObserved
 from ledger.events.catalog import EventKind

@@ -8,9 +8,9 @@ import pytest
 
 from ledger import Policy
 from ledger.app.tokens import Role
-from ledger.audit.history import Blame, History, get_blame, get_history
-from ledger.audit.lookup import get_node
-from ledger.audit.state import list_state_changes, list_states
+from ledger.audit.history.lookup import get_node
+from ledger.audit.history.object_history import Blame, History, get_blame, get_history
+from ledger.audit.history.state import list_state_changes, list_states
 from ledger.cli.replay import _describe_object
 from ledger.database.connections import Session
 from ledger.plan.describe import SENSITIVE

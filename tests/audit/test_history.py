@@ -2,9 +2,9 @@
 
 import pytest
 
-from ledger.audit.history import Blame, History, get_blame, get_history
-from ledger.audit.lookup import find_nodes
-from ledger.audit.state import list_states
+from ledger.audit.history.lookup import find_nodes
+from ledger.audit.history.object_history import Blame, History, get_blame, get_history
+from ledger.audit.history.state import list_states
 from ledger.plan.selectors import parse_selector
 from ledger.store.history import END_OF_LOG, Node
 from ledger.store.ledger import Ledger

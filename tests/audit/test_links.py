@@ -10,10 +10,10 @@ import pytest
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
-from ledger.audit.changes import ChangeFilter
-from ledger.audit.history import FieldBlame, get_blame, get_history
-from ledger.audit.state import list_state_changes, list_states
-from ledger.audit.verify import verify_binding
+from ledger.audit.history.changes import ChangeFilter
+from ledger.audit.history.object_history import FieldBlame, get_blame, get_history
+from ledger.audit.history.state import list_state_changes, list_states
+from ledger.audit.integrity.verify import verify_binding
 from ledger.database.log import BindingRow
 from ledger.plan.describe import format_name
 from ledger.plan.records import list_references

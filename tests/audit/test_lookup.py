@@ -8,8 +8,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from ledger.audit.history import get_blame, get_history
-from ledger.audit.lookup import AmbiguousNameError, find_nodes, get_node, search_nodes
+from ledger.audit.history.lookup import AmbiguousNameError, find_nodes, get_node, search_nodes
+from ledger.audit.history.object_history import get_blame, get_history
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.plan.canonical import object_key
 from ledger.plan.model import PlannedOperation

@@ -12,10 +12,10 @@ from unittest.mock import Mock
 import pytest
 
 from ledger.app.runs.local_writer import RunWaiter
-from ledger.audit.checkpoint import publish_checkpoint, read_checkpoint
-from ledger.audit.keys import KeyFolder
-from ledger.audit.verify import verify_binding
-from ledger.audit.witness import Witness
+from ledger.audit.integrity.checkpoint import publish_checkpoint, read_checkpoint
+from ledger.audit.integrity.keys import KeyFolder
+from ledger.audit.integrity.verify import verify_binding
+from ledger.audit.integrity.witness import Witness
 from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import LostEventsError
 from ledger.lifecycle.servers import ServerHistory

@@ -8,10 +8,10 @@ from pathlib import Path
 import pyarrow.parquet as pq
 import pytest
 
-from ledger.audit.export import export_binding, verify_export
-from ledger.audit.history import get_blame, get_history
-from ledger.audit.state import list_state_changes
-from ledger.audit.verify import Check, verify_binding
+from ledger.audit.history.object_history import get_blame, get_history
+from ledger.audit.history.state import list_state_changes
+from ledger.audit.integrity.export import export_binding, verify_export
+from ledger.audit.integrity.verify import Check, verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import TamperingError
 from ledger.store.history import END_OF_LOG

@@ -7,8 +7,8 @@ import pytest
 
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import SelectedHistory, resolve_history
-from ledger.audit.changes import ChangeFilter
-from ledger.audit.reasons import parse_reason
+from ledger.audit.history.changes import ChangeFilter
+from ledger.audit.history.reasons import parse_reason
 from ledger.core.errors import UsageError
 from ledger.core.principal import Principal
 from ledger.events.catalog import EventKind

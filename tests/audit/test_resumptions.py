@@ -6,8 +6,8 @@ import pytest
 
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
-from ledger.audit.changes import ChangeFilter, iter_pages, stream_csv
-from ledger.audit.history import get_blame
+from ledger.audit.history.changes import ChangeFilter, iter_pages, stream_csv
+from ledger.audit.history.object_history import get_blame
 from ledger.cli.history import _print_blame, _print_changes
 from ledger.core.principal import WRITER, Principal
 from ledger.events.bodies.branches import DeliveryStarted

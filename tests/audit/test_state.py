@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from ledger.audit.bounds import parse_bound, resolve_period, resolve_point
-from ledger.audit.state import list_state_changes, list_states
+from ledger.audit.history.state import list_state_changes, list_states
 from ledger.core.errors import UsageError
 from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger

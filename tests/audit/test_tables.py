@@ -17,9 +17,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.export import export_binding, open_export, verify_export
-from ledger.audit.projections import verify_projections
-from ledger.audit.verify import VerifyReport, verify_binding
+from ledger.audit.integrity.export import export_binding, open_export, verify_export
+from ledger.audit.integrity.projections import verify_projections
+from ledger.audit.integrity.verify import VerifyReport, verify_binding
 from ledger.core.errors import TamperingError
 from ledger.database.errors import StoreError
 from ledger.store import snapshots

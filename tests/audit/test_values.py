@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator, Iterator
 
 import pytest
 
-from ledger.audit import lookup
-from ledger.audit.lookup import AmbiguousNameError, find_nodes, search_values
+from ledger.audit.history import lookup
+from ledger.audit.history.lookup import AmbiguousNameError, find_nodes, search_values
 from ledger.core.errors import NotFoundError
 from ledger.plan.selectors import parse_selector
 from ledger.store.ledger import Ledger

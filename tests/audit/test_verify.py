@@ -15,9 +15,9 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from ledger.audit.checkpoint import sign_checkpoint
-from ledger.audit.keys import KeyFolder, PublicKey
-from ledger.audit.verify import (
+from ledger.audit.integrity.checkpoint import sign_checkpoint
+from ledger.audit.integrity.keys import KeyFolder, PublicKey
+from ledger.audit.integrity.verify import (
     MAX_LISTED_PROBLEMS,
     Check,
     LogHead,

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from ledger.audit.bounds import resolve_period, resolve_point
-from ledger.audit.changes import ChangeFilter, list_changes
-from ledger.audit.export import export_binding, open_export
-from ledger.audit.verify import verify_binding
+from ledger.audit.history.changes import ChangeFilter, list_changes
+from ledger.audit.integrity.export import export_binding, open_export
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.errors import UsageError
 from ledger.core.principal import Principal
 from ledger.events.envelope import StoredEvent

@@ -10,9 +10,9 @@ import pytest
 from ledger.app.lookup import select_bindings_in_use
 from ledger.app.reports.bindings import list_bindings
 from ledger.app.reports.headlines import describe_runs
-from ledger.audit.projections import verify_projections
-from ledger.audit.verify import verify_binding
-from ledger.audit.witness import Witness
+from ledger.audit.integrity.projections import verify_projections
+from ledger.audit.integrity.verify import verify_binding
+from ledger.audit.integrity.witness import Witness
 from ledger.database.connections import PinnedSession, PooledSession
 from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger

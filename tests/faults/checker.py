@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from itertools import pairwise
 from typing import Any
 
-from ledger.audit.verify import verify_binding
+from ledger.audit.integrity.verify import verify_binding
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox import FaultAnswer
 from tests.faults.scenario import Run, Scenario

@@ -14,12 +14,12 @@ import pytest
 from packaging.version import Version
 
 from ledger.app.worker.notifications.notifier import Notifier
-from ledger.audit.checkpoint import read_checkpoint
-from ledger.audit.export import EVENTS_FILE, open_export, verify_export
-from ledger.audit.history import History, get_blame, list_histories
-from ledger.audit.keys import load_public_key
-from ledger.audit.projections import verify_projections
-from ledger.audit.verify import verify_binding
+from ledger.audit.history.object_history import History, get_blame, list_histories
+from ledger.audit.integrity.checkpoint import read_checkpoint
+from ledger.audit.integrity.export import EVENTS_FILE, open_export, verify_export
+from ledger.audit.integrity.keys import load_public_key
+from ledger.audit.integrity.projections import verify_projections
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.trigger_reasons import split_reasons
 from ledger.database.connections import get_sql_dir, load_migrations
 from ledger.database.migrate import migrate

@@ -26,8 +26,8 @@ from dataclasses import replace
 from enum import Enum
 from typing import Any, NamedTuple
 
-from ledger.audit.found_values import FoundHistory
-from ledger.audit.history import Blame
+from ledger.audit.history.found_values import FoundHistory
+from ledger.audit.history.object_history import Blame
 from ledger.lifecycle.run import Run
 from ledger.plan.records import list_references
 from ledger.plan.split import find_reachable

@@ -10,8 +10,8 @@ from ledger.app.context import Context
 from ledger.app.reports import history
 from ledger.app.sync.status import get_sync
 from ledger.app.worker.scheduler import run_pass
-from ledger.audit.found_values import read_found_values
-from ledger.audit.history import get_blame
+from ledger.audit.history.found_values import read_found_values
+from ledger.audit.history.object_history import get_blame
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal

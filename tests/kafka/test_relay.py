@@ -9,7 +9,7 @@ from aiokafka import AIOKafkaProducer
 from aiokafka.errors import KafkaTimeoutError
 
 from consumers.relay import Relay
-from ledger.audit.witness import Witness
+from ledger.audit.integrity.witness import Witness
 from ledger.core.errors import UnavailableError
 from ledger.database.errors import FencedError, LeaseHeldError
 from ledger.kafka.messages import Message, encode_key

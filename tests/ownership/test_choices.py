@@ -9,7 +9,7 @@ import pytest
 from ledger.app.context import Context
 from ledger.app.ownership.resolve import SelectedValue, resolve_conflicts
 from ledger.app.settings import Settings
-from ledger.audit.changes import ChangeFilter, list_changes, resolve_filter
+from ledger.audit.history.changes import ChangeFilter, list_changes, resolve_filter
 from ledger.core.errors import ConflictError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal

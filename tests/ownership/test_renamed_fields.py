@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.history import get_blame
+from ledger.audit.history.object_history import get_blame
 from ledger.core.exit_codes import ExitCode
 from ledger.ownership.rules import Ownership
 from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.history import get_blame
-from ledger.audit.state import list_state_changes, list_states
+from ledger.audit.history.object_history import get_blame
+from ledger.audit.history.state import list_state_changes, list_states
 from ledger.core.binding import DestinationBinding
 from ledger.events.bodies.destination import SchemaRecorded
 from ledger.plan.canonical import object_key

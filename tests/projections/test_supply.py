@@ -6,8 +6,8 @@ import pytest
 
 from ledger.app.ownership.conflicts import list_conflicts
 from ledger.app.reports.supply import Supply, ValueStatus, list_values, read_supply
-from ledger.audit.history import Blame, get_blame
-from ledger.audit.lookup import get_node
+from ledger.audit.history.lookup import get_node
+from ledger.audit.history.object_history import Blame, get_blame
 from ledger.core.binding import DestinationBinding
 from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.plan.claims import Claim, ClaimChange

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.changes import label_equal_values
-from ledger.audit.history import get_history
+from ledger.audit.history.changes import label_equal_values
+from ledger.audit.history.object_history import get_history
 from ledger.core.exit_codes import ExitCode
 from ledger.events.bodies.ownership import OwnershipTransferred
 from ledger.events.commit import Policy

@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from ledger.app.reports.drift import find_drift
-from ledger.audit.history import get_blame
-from ledger.audit.lookup import find_nodes
+from ledger.audit.history.lookup import find_nodes
+from ledger.audit.history.object_history import get_blame
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.core.schema import parse_schema
 from ledger.events.bodies.destination import SchemaRecorded

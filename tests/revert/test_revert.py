@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from ledger.audit.history import get_history
+from ledger.audit.history.object_history import get_history
 from ledger.core.errors import UnavailableError, UsageError
 from ledger.core.principal import Principal
 from ledger.events.commit import Policy

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from ledger.app.settings import load_settings
-from ledger.audit.keys import KeyFolder, load_public_key
+from ledger.audit.integrity.keys import KeyFolder, load_public_key
 from ledger.core.credentials import read_secret_file
 from ledger.core.decoding import UndecodableTextError, decode_text
 from ledger.core.errors import ApplyLedgerError

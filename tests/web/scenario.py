@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-from ledger.audit.checkpoint import publish_checkpoint
-from ledger.audit.keys import KeyFolder
+from ledger.audit.integrity.checkpoint import publish_checkpoint
+from ledger.audit.integrity.keys import KeyFolder
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import Finding
 from ledger.events.bodies.operations import OperationFailed, OperationUnknown

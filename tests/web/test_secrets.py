@@ -25,8 +25,8 @@ from ledger.app.settings import Settings, Subject
 from ledger.app.tokens import Role
 from ledger.app.worker.notifications.collector import collect_notifications
 from ledger.app.worker.notifications.outbox import Outbox
-from ledger.audit.export import export_binding, open_export, verify_export
-from ledger.audit.feed import OperationMessage, iter_feed
+from ledger.audit.history.feed import OperationMessage, iter_feed
+from ledger.audit.integrity.export import export_binding, open_export, verify_export
 from ledger.events.commit import Policy
 from ledger.events.details import PLACEHOLDER
 from ledger.events.loaded import parse_body

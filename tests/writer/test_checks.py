@@ -12,8 +12,8 @@ import pytest
 
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.planning.revert import RevertedRun, save_revert_plan
-from ledger.audit.history import get_blame, get_history
-from ledger.audit.verify import verify_binding
+from ledger.audit.history.object_history import get_blame, get_history
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.events.bodies.operations import WriteObserved
 from ledger.events.commit import Policy

@@ -8,7 +8,7 @@ import pytest
 from consumers.intake import Intake
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
-from ledger.audit.verify import verify_binding
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError, DestinationFrozenError

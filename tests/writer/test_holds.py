@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from ledger.app.producer_backend.local import find_staleness
-from ledger.audit.verify import verify_binding
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.database.errors import CommandRefusedError, DecisionForbiddenError

@@ -9,9 +9,9 @@ import pytest
 
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role
-from ledger.audit.history import get_blame, get_history
-from ledger.audit.lookup import find_nodes, get_node
-from ledger.audit.state import list_states
+from ledger.audit.history.lookup import find_nodes, get_node
+from ledger.audit.history.object_history import get_blame, get_history
+from ledger.audit.history.state import list_states
 from ledger.plan.model import PlannedOperation
 from ledger.plan.selectors import select_identity
 from ledger.store.ledger import Ledger

@@ -15,7 +15,7 @@ from pydantic import Field
 from ledger.app.context import Context
 from ledger.app.lookup import select_active_bindings
 from ledger.app.runs.endings import try_noticing_endings
-from ledger.audit.claims import describe_claims, read_claimed_nodes
+from ledger.audit.history.claims import describe_claims, read_claimed_nodes
 from ledger.audit.node_view import NodeView
 from ledger.core.errors import UsageError
 from ledger.core.models import Position

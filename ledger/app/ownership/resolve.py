@@ -13,7 +13,7 @@ from pydantic import BaseModel, ConfigDict, Field
 from ledger.app.context import Context
 from ledger.app.runs.decisions import validate_decision_reason
 from ledger.app.sync.schedules import trigger_sync
-from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
+from ledger.audit.history.claims import FieldClaim, describe_claims, read_claimed_nodes
 from ledger.audit.node_view import NodeView
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.models import Position, View

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from ledger.app.planning.revert import locate_run
 from ledger.app.planning.revert_selection import list_statements
-from ledger.audit.changes import FieldChange, list_changes, resolve_filter
-from ledger.audit.reasons import parse_reason
+from ledger.audit.history.changes import FieldChange, list_changes, resolve_filter
+from ledger.audit.history.reasons import parse_reason
 from ledger.core.errors import UsageError
 from ledger.lifecycle.request_labels import is_device
 from ledger.lifecycle.run import Run

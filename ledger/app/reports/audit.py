@@ -17,7 +17,7 @@ from ledger.app.context import Context, describe_ledger
 from ledger.app.lookup import select_binding, select_bindings
 from ledger.app.runs.endings import try_noticing_endings
 from ledger.app.settings import Settings
-from ledger.audit.checkpoint import (
+from ledger.audit.integrity.checkpoint import (
     MalformedCheckpointError,
     PublishedCheckpoint,
     find_claimed_signers,
@@ -27,7 +27,7 @@ from ledger.audit.checkpoint import (
     read_checkpoint,
     require_last_saved,
 )
-from ledger.audit.export import (
+from ledger.audit.integrity.export import (
     ExportManifest,
     export_binding,
     open_export,
@@ -35,9 +35,9 @@ from ledger.audit.export import (
     sign_export,
     verify_export,
 )
-from ledger.audit.keys import KeyFolder, PublicKey, load_public_key
-from ledger.audit.projections import verify_projections
-from ledger.audit.verify import Check, VerifyReport, parse_valid_body, verify_binding
+from ledger.audit.integrity.keys import KeyFolder, PublicKey, load_public_key
+from ledger.audit.integrity.projections import verify_projections
+from ledger.audit.integrity.verify import Check, VerifyReport, parse_valid_body, verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
 from ledger.database.connections import Timeouts
 from ledger.database.errors import LostEventsError

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ledger.audit.claims import FieldClaim, describe_claims, read_claimed_nodes
+from ledger.audit.history.claims import FieldClaim, describe_claims, read_claimed_nodes
 from ledger.audit.node_view import NodeView
 from ledger.database.log import BindingRow
 from ledger.events.bodies.policy import Precedence

@@ -17,7 +17,7 @@ from ledger.app.context import Context, ProgressCallback, Reporter
 from ledger.app.destinations import build_infrahub_settings, get_schema_cache
 from ledger.app.lookup import read_manifest
 from ledger.app.settings import DestinationSettings
-from ledger.audit.witness import require_no_loss
+from ledger.audit.integrity.witness import require_no_loss
 from ledger.core.binding import DestinationBinding, normalise_url
 from ledger.core.text import shorten_text
 from ledger.database.errors import FencedError, LeaseHeldError

@@ -8,9 +8,9 @@ from pydantic import model_validator
 from starlette.responses import Response
 
 from ledger.app.lookup import select_bindings_in_use
-from ledger.audit.changes import iter_pages, resolve_filter, stream_csv
-from ledger.audit.keeps import KeptObject, list_kept_objects
-from ledger.audit.report import stream_report
+from ledger.audit.history.changes import iter_pages, resolve_filter, stream_csv
+from ledger.audit.history.keeps import KeptObject, list_kept_objects
+from ledger.audit.report.render import stream_report
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.plan.masking import mask_result
 from ledger.web.auth import CAN_AUDIT

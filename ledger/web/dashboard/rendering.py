@@ -19,8 +19,8 @@ from starlette.responses import HTMLResponse, RedirectResponse, Response
 
 from ledger.app.reports.supply import list_sources
 from ledger.app.tokens import Caller, Permission, redact_tokens
-from ledger.audit.changes import label_equal_values
-from ledger.audit.claims import label_claim
+from ledger.audit.history.changes import label_equal_values
+from ledger.audit.history.claims import label_claim
 from ledger.core.errors import format_sentence
 from ledger.core.text import escape_text, format_duration, format_omitted, shorten_text
 from ledger.database.errors import StoreError

@@ -8,7 +8,7 @@ from typing import Any
 
 from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks
-from ledger.audit.verify import verify_binding
+from ledger.audit.integrity.verify import verify_binding
 from ledger.events.commit import Policy
 from ledger.lifecycle.proposals import get_branch_name
 from ledger.lifecycle.run import Run

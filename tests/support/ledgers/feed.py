@@ -2,7 +2,7 @@
 
 from ledger.app.context import Context
 from ledger.app.lookup import select_binding
-from ledger.audit.feed import OperationMessage, iter_feed
+from ledger.audit.history.feed import OperationMessage, iter_feed
 
 
 async def read_operations(context: Context) -> list[OperationMessage]:

@@ -7,7 +7,7 @@ import jsonschema_rs
 
 from consumers.relay import _encode_entries
 from examples.change_feed import Copy
-from ledger.audit.feed import iter_feed
+from ledger.audit.history.feed import iter_feed
 from ledger.database.log import BindingRow
 from ledger.kafka.messages import OPERATION_TYPE
 from ledger.store.ledger import Ledger

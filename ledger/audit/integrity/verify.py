@@ -9,7 +9,7 @@ but the remaining events of that run will usually be inconsistent.
 
 The log of each merged branch is verified too, up to the last event that was merged.
 
-:mod:`ledger.audit.additions` explains how a log from a newer version is checked.
+:mod:`ledger.audit.integrity.additions` explains how a log from a newer version is checked.
 """
 
 import asyncio
@@ -25,12 +25,12 @@ from typing import NamedTuple
 
 from pydantic import BaseModel, Field, PrivateAttr, ValidationError, computed_field
 
-from ledger.audit import Progress
-from ledger.audit.additions import drop_additions, is_unreadable_version, parse_known_keys
 from ledger.audit.bounds import describe_clock_steps
-from ledger.audit.checkpoint import find_claimed_signers, find_signers
-from ledger.audit.keys import PublicKey
-from ledger.audit.records import is_canonical
+from ledger.audit.integrity import Progress
+from ledger.audit.integrity.additions import drop_additions, is_unreadable_version, parse_known_keys
+from ledger.audit.integrity.checkpoint import find_claimed_signers, find_signers
+from ledger.audit.integrity.keys import PublicKey
+from ledger.audit.integrity.records import is_canonical
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError, SafeText, TamperingError
 from ledger.core.text import format_count, sanitize_message, shorten_text

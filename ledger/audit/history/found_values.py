@@ -31,11 +31,11 @@ from typing import Any
 
 from pydantic import Field
 
-from ledger.audit.claims import describe_peer, read_named_nodes
-from ledger.audit.field_names import FieldNames, read_field_names
-from ledger.audit.found_lookups import AgreedFields, NodeLookups
-from ledger.audit.links import ReverseWrite, list_reverse_writes, read_link_ends
-from ledger.audit.written_state import read_node_names
+from ledger.audit.history.claims import describe_peer, read_named_nodes
+from ledger.audit.history.field_names import FieldNames, read_field_names
+from ledger.audit.history.found_lookups import AgreedFields, NodeLookups
+from ledger.audit.history.links import ReverseWrite, list_reverse_writes, read_link_ends
+from ledger.audit.history.written_state import read_node_names
 from ledger.core.models import Position, View
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.link_ends import LinkEnds

@@ -12,10 +12,10 @@ from typing import Any, NamedTuple
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from ledger.audit.additions import drop_additions, is_unreadable_version
-from ledger.audit.old_exports import FORMER_RUN_COLUMNS, convert_to_former_run_row
-from ledger.audit.records import get_text, parse_commit_of_any_version, try_parse_json
-from ledger.audit.verify import Check, PlanFiles, VerifyReport, describe_row
+from ledger.audit.integrity.additions import drop_additions, is_unreadable_version
+from ledger.audit.integrity.old_exports import FORMER_RUN_COLUMNS, convert_to_former_run_row
+from ledger.audit.integrity.records import get_text, parse_commit_of_any_version, try_parse_json
+from ledger.audit.integrity.verify import Check, PlanFiles, VerifyReport, describe_row
 from ledger.core.principal import Principal
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit

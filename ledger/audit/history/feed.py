@@ -31,9 +31,9 @@ from typing import Annotated, Any, NamedTuple, cast
 
 from pydantic import Field, WithJsonSchema
 
-from ledger.audit.changes import PAGE_SIZE, FieldChange, build_missing_row_error, list_changes
-from ledger.audit.links import list_peer_kinds, read_link_ends
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.changes import PAGE_SIZE, FieldChange, build_missing_row_error, list_changes
+from ledger.audit.history.links import list_peer_kinds, read_link_ends
+from ledger.audit.history.signoff import Signoff
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal
 from ledger.database.log import BindingRow

@@ -16,8 +16,8 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence, Set
 from typing import Any, NamedTuple
 
-from ledger.audit.field_names import read_field_names
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.field_names import read_field_names
+from ledger.audit.history.signoff import Signoff
 from ledger.ownership.disputes import collect_disputed_values, has_same_dispute
 from ledger.store.changes import ChosenWrite, LoggedRun, Resolution, Selection, WrittenField
 from ledger.store.history import END_OF_LOG

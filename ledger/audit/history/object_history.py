@@ -14,8 +14,8 @@ from typing import Any, Literal, Self
 
 from pydantic import Field
 
-from ledger.audit.choices import find_choices_of_writes, read_chosen_values
-from ledger.audit.claims import (
+from ledger.audit.history.choices import find_choices_of_writes, read_chosen_values
+from ledger.audit.history.claims import (
     FieldClaim,
     OwnerReason,
     UnconfirmedValue,
@@ -24,14 +24,14 @@ from ledger.audit.claims import (
     explain_owner,
     read_claimed_nodes,
 )
-from ledger.audit.field_names import read_field_names
-from ledger.audit.found_values import FoundDeletion, FoundValue, read_found_values
-from ledger.audit.keeps import KeepDecision, read_keeps
-from ledger.audit.links import ReverseWrite, list_link_changes
-from ledger.audit.resumptions import find_resumption, read_starts
-from ledger.audit.signoff import Signoff
-from ledger.audit.state import ObjectState, get_state
-from ledger.audit.written_state import find_outcomes_by_name, read_node_names
+from ledger.audit.history.field_names import read_field_names
+from ledger.audit.history.found_values import FoundDeletion, FoundValue, read_found_values
+from ledger.audit.history.keeps import KeepDecision, read_keeps
+from ledger.audit.history.links import ReverseWrite, list_link_changes
+from ledger.audit.history.resumptions import find_resumption, read_starts
+from ledger.audit.history.signoff import Signoff
+from ledger.audit.history.state import ObjectState, get_state
+from ledger.audit.history.written_state import find_outcomes_by_name, read_node_names
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.bodies.operations import Effect

@@ -15,8 +15,8 @@ from collections.abc import Set
 
 from pydantic import Field
 
-from ledger.audit.claims import read_named_nodes
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.claims import read_named_nodes
+from ledger.audit.history.signoff import Signoff
 from ledger.core.models import Position, View
 from ledger.lifecycle.approvals import Approval
 from ledger.store.changes import Selection

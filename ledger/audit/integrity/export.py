@@ -26,19 +26,19 @@ from urllib.parse import quote
 
 from pydantic import TypeAdapter, ValidationError
 
-from ledger.audit import Progress
-from ledger.audit.additions import is_newer_program, is_unreadable_version
-from ledger.audit.checkpoint import (
+from ledger.audit.integrity import Progress
+from ledger.audit.integrity.additions import is_newer_program, is_unreadable_version
+from ledger.audit.integrity.checkpoint import (
     MalformedCheckpointError,
     parse_checkpoint_event,
     read_checkpoint,
     sign_head,
     write_checkpoint,
 )
-from ledger.audit.keys import KeyFolder, PublicKey
-from ledger.audit.projections import load_logs
-from ledger.audit.records import event_to_dict, parse_commit, parse_commit_of_any_version
-from ledger.audit.verify import (
+from ledger.audit.integrity.keys import KeyFolder, PublicKey
+from ledger.audit.integrity.projections import load_logs
+from ledger.audit.integrity.records import event_to_dict, parse_commit, parse_commit_of_any_version
+from ledger.audit.integrity.verify import (
     Check,
     LogHead,
     PlanFiles,
@@ -64,7 +64,7 @@ from ledger.store.ledger import Ledger
 from ledger.store.temporary import open_temporary_ledger
 
 if TYPE_CHECKING:
-    from ledger.audit.tables import Table
+    from ledger.audit.integrity.tables import Table
 
 MANIFEST_FILE = "manifest.json"
 EVENTS_FILE = "events.ndjson"
@@ -157,7 +157,7 @@ async def verify_export(
     log_only: bool = False,
     progress: Progress | None = None,
 ) -> VerifyReport:
-    """Verify an export, as :func:`ledger.audit.verify.verify_log` describes, and its tables unless ``log_only``.
+    """Verify an export, as :func:`verify_log` describes, and its tables unless ``log_only``.
 
     The export's own checkpoint is checked only if it is among ``checkpoints``. See :func:`read_export_checkpoint`.
     If the manifest names a newer version, the result may be :attr:`VerifyReport.needs_upgrade`.
@@ -327,7 +327,7 @@ async def _export_checkpoint(ledger: Ledger, row: BindingRow, folder: Path) -> C
 
 
 def _derive_tables(log_folders: Sequence[Path]) -> list[Table]:
-    from ledger.audit import tables  # pyarrow is slow to import, and most commands do not need it.
+    from ledger.audit.integrity import tables  # pyarrow is slow to import, and most commands do not need it.
 
     def read_events(kinds: Container[str] | None) -> Iterator[StoredEvent]:
         for log in log_folders:
@@ -340,14 +340,14 @@ def _derive_tables(log_folders: Sequence[Path]) -> list[Table]:
 
 def _write_tables(log_folders: Sequence[Path]) -> None:
     """Write the tables of all logs into the folder of the first."""
-    from ledger.audit import tables
+    from ledger.audit.integrity import tables
 
     for table in _derive_tables(log_folders):
         tables.write_table(log_folders[0], table)
 
 
 def _check_tables(log_folders: Sequence[Path], report: VerifyReport) -> None:
-    from ledger.audit import tables
+    from ledger.audit.integrity import tables
 
     for table in _derive_tables(log_folders):
         tables.compare_table(log_folders[0], table, report)

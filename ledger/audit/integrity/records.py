@@ -6,7 +6,7 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from ledger.audit.additions import drop_additions
+from ledger.audit.integrity.additions import drop_additions
 from ledger.events.bodies.runs import PlanCommitted
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit, format_utc

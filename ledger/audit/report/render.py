@@ -27,15 +27,15 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from pydantic import BaseModel
 
 from ledger.audit.bounds import describe_clock_steps
-from ledger.audit.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
-from ledger.audit.checkpoint import parse_checkpoint_event
-from ledger.audit.evidence import EvidenceEnd, find_ledger_end, get_export_end
-from ledger.audit.freezes import FrozenMerge, Halt, list_frozen_merges, list_halts
-from ledger.audit.merged_runs import MergedRunCheck, WeakerRun, list_admissions
-from ledger.audit.refusals import Refusal, RefusedWrite, list_refusals, list_refused_writes
-from ledger.audit.resumptions import RunStart, list_resumptions, read_starts
-from ledger.audit.signoff import Signoff
-from ledger.audit.verify import VerifyReport
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
+from ledger.audit.history.resumptions import RunStart, list_resumptions, read_starts
+from ledger.audit.history.signoff import Signoff
+from ledger.audit.integrity.checkpoint import parse_checkpoint_event
+from ledger.audit.integrity.verify import VerifyReport
+from ledger.audit.report.evidence import EvidenceEnd, find_ledger_end, get_export_end
+from ledger.audit.report.freezes import FrozenMerge, Halt, list_frozen_merges, list_halts
+from ledger.audit.report.merged_runs import MergedRunCheck, WeakerRun, list_admissions
+from ledger.audit.report.refusals import Refusal, RefusedWrite, list_refusals, list_refused_writes
 from ledger.core.principal import Principal
 from ledger.core.text import escape_text, format_count, format_omitted
 from ledger.events.bodies.destination import LossAccepted
@@ -555,7 +555,7 @@ async def _find_signed_head(
 
 def _create_environment() -> Environment:
     environment = Environment(
-        loader=PackageLoader("ledger.audit"),
+        loader=PackageLoader("ledger.audit.report"),
         autoescape=True,
         finalize=_format_output,
         undefined=StrictUndefined,

@@ -17,8 +17,8 @@ from pathlib import Path
 import structlog
 from pydantic import ValidationError
 
-from ledger.audit.keys import KeyFolder, PublicKey
-from ledger.audit.witness import Witness, format_folder_name, get_signed_head, list_saved_heads
+from ledger.audit.integrity.keys import KeyFolder, PublicKey
+from ledger.audit.integrity.witness import Witness, format_folder_name, get_signed_head, list_saved_heads
 from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.decoding import UndecodableTextError, read_text_file
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError

@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from ledger.audit.found_values import read_found_values
+from ledger.audit.history.found_values import read_found_values
 from ledger.core.errors import NotFoundError
 from ledger.core.text import with_close_match
 from ledger.plan.canonical import object_key

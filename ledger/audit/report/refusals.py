@@ -4,9 +4,9 @@ from collections.abc import Sequence
 from datetime import datetime
 from typing import NamedTuple
 
-from ledger.audit.changes import build_missing_row_error
-from ledger.audit.resumptions import find_resumption, read_starts
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.changes import build_missing_row_error
+from ledger.audit.history.resumptions import find_resumption, read_starts
+from ledger.audit.history.signoff import Signoff
 from ledger.events.bodies.approvals import PlanDecided
 from ledger.events.bodies.branches import DeliveryFailed
 from ledger.events.bodies.operations import strip_doubt

@@ -18,7 +18,7 @@ from collections.abc import Collection, Sequence
 from itertools import groupby, zip_longest
 from typing import NamedTuple
 
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.signoff import Signoff
 from ledger.core.principal import WRITER, read_principal
 from ledger.events.catalog import START_KINDS, EventKind
 from ledger.store.changes import LoggedRun, Period, ResumedPeriod, StartEvent

@@ -12,7 +12,7 @@ the newer name is used.
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
-from ledger.audit.links import list_peers
+from ledger.audit.history.links import list_peers
 from ledger.plan.describe import format_name, is_reference
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import Reference

@@ -21,16 +21,16 @@ from typing import Any, Self
 from pydantic import Field
 
 from ledger.audit.bounds import Bound, find_latest_event, resolve_period
-from ledger.audit.choices import find_choices_of_writes, list_chosen_writes
-from ledger.audit.components import find_components
-from ledger.audit.history import ValueChange
-from ledger.audit.keeps import KeptObject
-from ledger.audit.links import list_link_changes
-from ledger.audit.lookup import Notify, find_nodes, require_known_kind
-from ledger.audit.people import find_person
-from ledger.audit.reasons import build_reason_pattern
-from ledger.audit.resumptions import find_resumption, list_resumed_periods, read_starts
-from ledger.audit.signoff import Signoff
+from ledger.audit.history.choices import find_choices_of_writes, list_chosen_writes
+from ledger.audit.history.components import find_components
+from ledger.audit.history.keeps import KeptObject
+from ledger.audit.history.links import list_link_changes
+from ledger.audit.history.lookup import Notify, find_nodes, require_known_kind
+from ledger.audit.history.object_history import ValueChange
+from ledger.audit.history.people import find_person
+from ledger.audit.history.reasons import build_reason_pattern
+from ledger.audit.history.resumptions import find_resumption, list_resumed_periods, read_starts
+from ledger.audit.history.signoff import Signoff
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
 from ledger.core.models import Position
 from ledger.core.principal import Principal

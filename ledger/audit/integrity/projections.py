@@ -18,9 +18,17 @@ import json
 from collections.abc import Mapping, Sequence
 from functools import partial
 
-from ledger.audit import Progress
-from ledger.audit.records import parse_commit
-from ledger.audit.verify import Check, LogHead, LogReader, PlanFiles, VerifyReport, describe_row, read_stored_log
+from ledger.audit.integrity import Progress
+from ledger.audit.integrity.records import parse_commit
+from ledger.audit.integrity.verify import (
+    Check,
+    LogHead,
+    LogReader,
+    PlanFiles,
+    VerifyReport,
+    describe_row,
+    read_stored_log,
+)
 from ledger.core.errors import TamperingError
 from ledger.database.errors import LedgerUnavailableError, StoreError
 from ledger.events.commit import PlanCommit

@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
-from ledger.audit.found_lookups import AgreedFields
-from ledger.audit.found_values import FoundDeletion, FoundHistory, FoundValue, read_current_found_values
-from ledger.audit.written_state import WrittenState, WrittenStateReader
+from ledger.audit.history.found_lookups import AgreedFields
+from ledger.audit.history.found_values import FoundDeletion, FoundHistory, FoundValue, read_current_found_values
+from ledger.audit.history.written_state import WrittenState, WrittenStateReader
 from ledger.events.commit import format_utc
 from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.describe import SENSITIVE

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field, replace
 from itertools import chain, islice
 from typing import Any, Self
 
-from ledger.audit.field_names import FieldNames, read_field_names
-from ledger.audit.links import (
+from ledger.audit.history.field_names import FieldNames, read_field_names
+from ledger.audit.history.links import (
     PeerFinder,
     ReverseWrite,
     identify_peers,
@@ -22,7 +22,7 @@ from ledger.audit.links import (
     list_reverse_writes,
     read_link_ends,
 )
-from ledger.audit.node_names import NameParts, NodeNames, collect_name_parts
+from ledger.audit.history.node_names import NameParts, NodeNames, collect_name_parts
 from ledger.plan.canonical import object_key
 from ledger.plan.records import asserted_fields
 from ledger.store.history import Deletion, FieldWrite, Milestones, Node, Order, OutcomeByName
