@@ -284,7 +284,8 @@ async def test_history_of_an_object_has_its_id_and_events_if_verbose(scene: Scen
 async def test_terminal_gets_the_latest_changes_and_a_pipe_all(scene: Scene, command: CommandOnLedger) -> None:
     await scene.apply("second", scene.delete)
     branch = ("--branch", scene.real.branch)
-    command.monkeypatch.setattr("ledger.cli.history.TERMINAL_ROWS", 2)
+    for module in ("period", "attempts"):
+        command.monkeypatch.setattr(f"ledger.cli.history_output.{module}.TERMINAL_ROWS", 2)
     for terms in ([], ["sw1"]):
         piped = await command.run("history", *terms, *branch)
         assert piped.index("create") < piped.index("delete")

@@ -8,7 +8,8 @@ from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
 from ledger.audit.history.changes import ChangeFilter, iter_pages, stream_csv
 from ledger.audit.history.object_history import get_blame
-from ledger.cli.history import _print_blame, _print_changes
+from ledger.cli.history_output.blame import print_blame
+from ledger.cli.history_output.period import print_changes
 from ledger.core.principal import WRITER, Principal
 from ledger.events.bodies.branches import DeliveryStarted
 from ledger.events.bodies.runs import Freshness, PlanRefused, RunResumed, RunStarted
@@ -103,14 +104,14 @@ async def test_csv_names_the_resumer_of_each_write(resumed: Recorder) -> None:
 async def test_table_and_blame_name_the_resumer_only_for_later_writes(
     resumed: Recorder, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    _print_changes(await read(resumed.ledger), None, verbose=False)
+    print_changes(await read(resumed.ledger), None, verbose=False)
     before, after = capsys.readouterr().out.split("Resumed by rhoda (token)")
     assert FIRST in before
     assert SECOND in after
 
-    _print_blame(await read_blame(resumed.ledger, FIRST))
+    print_blame(await read_blame(resumed.ledger, FIRST))
     assert "rhoda" not in capsys.readouterr().out
-    _print_blame(await read_blame(resumed.ledger, SECOND))
+    print_blame(await read_blame(resumed.ledger, SECOND))
     assert "was resumed by rhoda (token)" in capsys.readouterr().out
 
 

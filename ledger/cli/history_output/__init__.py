@@ -1,0 +1,1 @@
+"""Print the tables of the commands ``history`` and ``blame``."""
