@@ -11,5 +11,6 @@ The result is then compared with Infrahub. ``edits`` finds the differences that 
 ``origins``. ``drift`` keeps or reports those edits.
 
 A *claim* is the ledger's record of the values that a source has given an object. The planner's ``claim_index`` contains
-the existing claims, and ``claims`` computes how the plan changes them.
+the existing claims, and ``claims`` computes how the plan changes them. ``agreed`` finds the fields that get a new
+baseline without a write.
 """

@@ -37,7 +37,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.values import omit_blanks
 from producers.planner.match.row_ids import choose_issuers
 from producers.planner.model import DesiredObject, End, ObjectId, PlanningContext
-from producers.planner.ownership.edits import EditFinder
+from producers.planner.ownership.agreed import AgreementFinder
 from producers.planner.ownership.resolution import Resolution
 from producers.planner.ownership.unstated import UnstatedValueFinder
 from producers.planner.problems import Problems
@@ -129,7 +129,7 @@ class _ChangeBuilder:
         self._untouched = untouched
         self._deleted = deleted
         self._changed_fields = changed_fields
-        self._edits = EditFinder(context, resolution.matches)
+        self._agreements = AgreementFinder(context)
         self._with_blanks = _find_blanks_to_release(context)
         self._enriched_kinds = {kind for kind, mapped in context.mapping.kinds.items() if mapped.update_only}
 
@@ -171,8 +171,8 @@ class _ChangeBuilder:
                 after.set_claim(context.source, claim, precedence, forced + replaced, vacated=vacated)
             if after.baseline_overrides.fields:
                 protected = self._unstated_finder.find_protected_fields(node, after)
-                agreed = self._edits.list_agreed_fields(node, after, ignored=protected)
-                found = self._edits.find_agreed_lists(node, after, ignored=protected)
+                agreed = self._agreements.list_agreed_fields(node, after, ignored=protected)
+                found = self._agreements.find_agreed_lists(node, after, ignored=protected)
         elif state is not None and node is None and state.kind in self._enriched_kinds:
             retracted = state.get_supplied(context.source)  # A person has deleted the object, so nothing stays.
 
