@@ -68,6 +68,29 @@ class _Link:
 
 
 @dataclass(frozen=True, slots=True)
+class _PeerSurvey:
+    """The endpoints to which the rows of a link refer. None stands for the peers that no entry maps.
+
+    Attributes:
+        matched: The endpoints with a peer whose kind the relationship allows.
+        mismatched: The endpoints with a peer of another kind.
+        content_types: The values of the column's ``peer_type`` for the peers in each endpoint.
+    """
+
+    matched: set[str | None]
+    mismatched: set[str | None]
+    content_types: dict[str | None, set[str]]
+
+    def list_content_types(self, entries: Sequence[DraftEntry]) -> list[str]:
+        """Return the content types of some entries. If no row refers to an entry, its endpoint gives the type."""
+        names: set[str] = set()
+        for entry in entries:
+            endpoint = entry.table.endpoint
+            names |= self.content_types.get(endpoint) or {name_content_type(endpoint)}
+        return sorted(names)
+
+
+@dataclass(frozen=True, slots=True)
 class _Matches:
     """How many distinct values of a file's column are the id of a peer's row, and how many are in a peer's key."""
 
@@ -201,38 +224,35 @@ class LinkMapper:
         if not fitting:
             return _Link(column, set(), frozenset())
 
-        has_match: set[str | None] = set()
-        has_mismatch: set[str | None] = set()
-        content_types: dict[str | None, set[str]] = defaultdict(set)
-        for url, peer_type in _list_peers(entry, column):
-            endpoint = self._endpoints_by_url.get(url)
-            (has_mismatch if allowed.isdisjoint(self._kinds_by_url[url]) else has_match).add(endpoint)
-            if peer_type:
-                content_types[endpoint].add(peer_type)
-        complete = frozenset(other.table.endpoint for other in fitting if other.table.endpoint not in has_mismatch)
-
+        survey = self._survey_peers(entry, column, allowed)
+        complete = frozenset(other.table.endpoint for other in fitting) - survey.mismatched
         if column.peer_type and not column.is_polymorphic:  # Such as the id of a location's type.
-            types = _list_row_types(column, fitting) if len(fitting) < len(candidates) or None in has_mismatch else None
+            needs_test = len(fitting) < len(candidates) or None in survey.mismatched
+            types = _list_row_types(column, fitting) if needs_test else None
             return _Link(column, {other.kind.kind for other in fitting}, complete, types)
 
-        # The rows of one endpoint can have several kinds, which the type of a peer does not tell apart.
-        usable = complete.union(has_match)
-        exceptions = []
-        if self._can_extend and relationship.optional:
-            exceptions = self._list_exceptions(entry, relationship, column, usable)
-            if len(exceptions) > MAX_EXCEPTIONS:
-                usable = complete
-                exceptions = self._list_exceptions(entry, relationship, column, usable)
-            if len(exceptions) > MAX_EXCEPTIONS:
-                return _Link(column, set(), frozenset())
-        fitting = [other for other in fitting if other.table.endpoint in usable]
-        link = _Link(column, {other.kind.kind for other in fitting}, complete, exceptions=exceptions)
-        if not column.peer_type:
-            return link
-        names = set()
-        for other in fitting:
-            names |= content_types[other.table.endpoint] or {name_content_type(other.table.endpoint)}
-        return replace(link, types=sorted(names))
+        # The rows of one endpoint can have several kinds, which the type of a peer does not tell apart. An endpoint
+        # whose peers fit only in part is given up if it would need too many exceptions.
+        may_exclude_rows = self._can_extend and relationship.optional
+        for endpoints in (complete | survey.matched, complete):
+            exceptions = self._list_exceptions(entry, relationship, column, endpoints) if may_exclude_rows else []
+            if len(exceptions) <= MAX_EXCEPTIONS:
+                usable = [other for other in fitting if other.table.endpoint in endpoints]
+                types = survey.list_content_types(usable) if column.peer_type else None
+                return _Link(column, {other.kind.kind for other in usable}, complete, types, exceptions)
+        return _Link(column, set(), frozenset())
+
+    def _survey_peers(self, entry: DraftEntry, column: Column, allowed_kinds: set[str]) -> _PeerSurvey:
+        survey = _PeerSurvey(matched=set(), mismatched=set(), content_types=defaultdict(set))
+        for url, peer_type in _list_peers(entry, column):
+            endpoint = self._endpoints_by_url.get(url)
+            if allowed_kinds.isdisjoint(self._kinds_by_url[url]):
+                survey.mismatched.add(endpoint)
+            else:
+                survey.matched.add(endpoint)
+            if peer_type:
+                survey.content_types[endpoint].add(peer_type)
+        return survey
 
     def _list_exceptions(
         self, entry: DraftEntry, relationship: Relationship, link: Column, endpoints: Container[str | None]
