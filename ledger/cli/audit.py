@@ -18,7 +18,7 @@ import typer
 
 from ledger.app.reports import audit
 from ledger.audit.integrity.keys import KeyFolder, PublicKey
-from ledger.audit.integrity.verify import Check, VerifyReport
+from ledger.audit.integrity.results import Check, VerifyReport
 from ledger.cli.invocation import call_app, get_settings
 from ledger.cli.options import MAX_LIMIT, BranchOption, OutputOption, UrlOption, allow_only, require_with
 from ledger.cli.output import OutputFormat, print_line, print_next, print_warning, shorten_timestamp, stderr, write_rows

@@ -16,7 +16,7 @@ from ledger.app.operator_backend.interface import OperatorBackend
 from ledger.app.ownership.conflicts import ConflictView, select_conflicts
 from ledger.app.ownership.resolve import ResolvedConflicts, SelectedValue
 from ledger.app.ownership.transfer import Transfer, transfer_ownership
-from ledger.audit.drift import DriftView
+from ledger.audit.drift.view import DriftView
 from ledger.audit.history.claims import UNCONFIRMED_ADVICE
 from ledger.cli.invocation import call_app, call_operator_backend, get_settings
 from ledger.cli.options import (

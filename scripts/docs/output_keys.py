@@ -25,13 +25,13 @@ from ledger.app.ownership.resolve import ResolvedConflicts
 from ledger.app.runs.rejections import RejectionResult
 from ledger.app.runs.submit import Receipt
 from ledger.app.sync.passes import SyncResult
-from ledger.audit.drift import DriftView
+from ledger.audit.drift.view import DriftView
 from ledger.audit.history.changes import FieldChange
 from ledger.audit.history.object_history import Blame, History, HistoryEntry
 from ledger.audit.history.signoff import Signoff
 from ledger.audit.history.state import ObjectState
 from ledger.audit.integrity.records import event_to_dict
-from ledger.audit.integrity.verify import VerifyReport
+from ledger.audit.integrity.results import VerifyReport
 from ledger.cli.output import write_stream_header
 from ledger.core.principal import Principal
 from ledger.lifecycle.run import Run

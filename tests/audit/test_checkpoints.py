@@ -20,7 +20,8 @@ from ledger.audit.integrity.checkpoint import (
     read_checkpoint,
 )
 from ledger.audit.integrity.keys import KeyFolder, load_public_key
-from ledger.audit.integrity.verify import Check, verify_binding
+from ledger.audit.integrity.results import Check
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.errors import (
     ApplyLedgerError,
     ConfigurationError,

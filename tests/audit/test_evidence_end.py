@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from ledger.audit.integrity.verify import VerifyReport
+from ledger.audit.integrity.results import VerifyReport
 from ledger.audit.report.evidence import get_export_end
 from ledger.core.errors import NotFoundError
 

@@ -16,7 +16,7 @@ from cryptography.exceptions import InvalidSignature
 from ledger.audit.integrity.checkpoint import publish_checkpoint
 from ledger.audit.integrity.export import export_binding, read_export_checkpoint, verify_export
 from ledger.audit.integrity.keys import KeyFolder, PublicKey
-from ledger.audit.integrity.verify import Check, VerifyReport
+from ledger.audit.integrity.results import Check, VerifyReport
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger

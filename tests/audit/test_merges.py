@@ -11,7 +11,8 @@ import pytest
 from ledger.audit.history.object_history import get_blame, get_history
 from ledger.audit.history.state import list_state_changes
 from ledger.audit.integrity.export import export_binding, verify_export
-from ledger.audit.integrity.verify import Check, verify_binding
+from ledger.audit.integrity.results import Check
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import TamperingError
 from ledger.store.history import END_OF_LOG

@@ -17,8 +17,8 @@ from ledger.audit.integrity.additions import is_newer_program
 from ledger.audit.integrity.checkpoint import sign_checkpoint
 from ledger.audit.integrity.export import _derive_tables, _read_events, encode_event_line, export_binding, verify_export
 from ledger.audit.integrity.keys import KeyFolder
+from ledger.audit.integrity.results import Check, VerifyReport
 from ledger.audit.integrity.tables import write_table
-from ledger.audit.integrity.verify import Check, VerifyReport
 from ledger.core.binding import DestinationBinding
 from ledger.core.principal import Principal
 from ledger.events.bodies.destination import Checkpoint

@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 
 from ledger.audit.integrity.export import export_binding, open_export, verify_export
 from ledger.audit.integrity.projections import verify_projections
-from ledger.audit.integrity.verify import VerifyReport, verify_binding
+from ledger.audit.integrity.results import VerifyReport
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.errors import TamperingError
 from ledger.database.errors import StoreError
 from ledger.store import snapshots

@@ -17,17 +17,9 @@ from hypothesis import strategies as st
 
 from ledger.audit.integrity.checkpoint import sign_checkpoint
 from ledger.audit.integrity.keys import KeyFolder, PublicKey
-from ledger.audit.integrity.verify import (
-    MAX_LISTED_PROBLEMS,
-    Check,
-    LogHead,
-    PlanFiles,
-    PlanLoader,
-    VerifyReport,
-    load_plan_files,
-    verify_binding,
-    verify_log,
-)
+from ledger.audit.integrity.results import MAX_LISTED_PROBLEMS, Check, LogHead, VerifyReport
+from ledger.audit.integrity.runs import PlanFiles
+from ledger.audit.integrity.verify import PlanLoader, load_plan_files, verify_binding, verify_log
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import NotFoundError
 from ledger.core.principal import Principal

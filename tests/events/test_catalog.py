@@ -5,7 +5,7 @@ from typing import get_args
 
 import pytest
 
-from ledger.audit.integrity.verify import _REQUIRED_RUN_STATES
+from ledger.audit.integrity.runs import _REQUIRED_RUN_STATES
 from ledger.cli.replay import summarize_event
 from ledger.cli.runs import STATUS_STYLES
 from ledger.events.bodies.approvals import PlanDecided
@@ -92,7 +92,7 @@ def test_kind_is_summarized(kind: EventKind) -> None:
 def test_verifier_has_a_rule_for_every_event_of_a_run() -> None:
     kinds = {kind for kind, definition in EVENT_KINDS.items() if definition.role is not EventRole.BINDING}
     assert set(_REQUIRED_RUN_STATES) == kinds, (
-        "Say when the event may occur in _REQUIRED_RUN_STATES in ledger/audit/integrity/verify.py. "
+        "Say when the event may occur in _REQUIRED_RUN_STATES in ledger/audit/integrity/runs.py. "
         "If it moves the run on, add it to _RUN_STATES_AFTER too."
     )
 

@@ -37,7 +37,9 @@ from ledger.audit.integrity.export import (
 )
 from ledger.audit.integrity.keys import KeyFolder, PublicKey, load_public_key
 from ledger.audit.integrity.projections import verify_projections
-from ledger.audit.integrity.verify import Check, VerifyReport, parse_valid_body, verify_binding
+from ledger.audit.integrity.results import Check, VerifyReport
+from ledger.audit.integrity.runs import parse_valid_body
+from ledger.audit.integrity.verify import verify_binding
 from ledger.core.errors import ApplyLedgerError, ConfigurationError, NotFoundError, TamperingError, UsageError
 from ledger.database.connections import Timeouts
 from ledger.database.errors import LostEventsError

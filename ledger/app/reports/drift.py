@@ -12,7 +12,8 @@ from ledger.app.destinations import Target, read_destination, resolve_run_destin
 from ledger.app.lookup import require_kind, select_binding
 from ledger.app.runs.endings import try_noticing_endings
 from ledger.app.settings import DestinationSettings
-from ledger.audit.drift import DriftView, compare_with_baselines
+from ledger.audit.drift.comparison import compare_with_baselines
+from ledger.audit.drift.view import DriftView
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.database.log import BindingRow
 from ledger.infrahub.reader import InfrahubReader

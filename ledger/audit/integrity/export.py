@@ -38,17 +38,9 @@ from ledger.audit.integrity.checkpoint import (
 from ledger.audit.integrity.keys import KeyFolder, PublicKey
 from ledger.audit.integrity.projections import load_logs
 from ledger.audit.integrity.records import event_to_dict, parse_commit, parse_commit_of_any_version
-from ledger.audit.integrity.verify import (
-    Check,
-    LogHead,
-    PlanFiles,
-    PlanLoader,
-    VerifyReport,
-    find_merged_heads,
-    parse_valid_body,
-    read_stored_log,
-    verify_log,
-)
+from ledger.audit.integrity.results import Check, LogHead, VerifyReport
+from ledger.audit.integrity.runs import PlanFiles, parse_valid_body
+from ledger.audit.integrity.verify import PlanLoader, find_merged_heads, read_stored_log, verify_log
 from ledger.core.errors import ApplyLedgerError, ConflictError, TamperingError, UsageError
 from ledger.core.text import shorten_text
 from ledger.database.log import BindingRow

@@ -20,15 +20,9 @@ from functools import partial
 
 from ledger.audit.integrity import Progress
 from ledger.audit.integrity.records import parse_commit
-from ledger.audit.integrity.verify import (
-    Check,
-    LogHead,
-    LogReader,
-    PlanFiles,
-    VerifyReport,
-    describe_row,
-    read_stored_log,
-)
+from ledger.audit.integrity.results import Check, LogHead, VerifyReport, describe_row
+from ledger.audit.integrity.runs import PlanFiles
+from ledger.audit.integrity.verify import LogReader, read_stored_log
 from ledger.core.errors import TamperingError
 from ledger.database.errors import LedgerUnavailableError, StoreError
 from ledger.events.commit import PlanCommit

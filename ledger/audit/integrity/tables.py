@@ -15,7 +15,8 @@ import pyarrow.parquet as pq
 from ledger.audit.integrity.additions import drop_additions, is_unreadable_version
 from ledger.audit.integrity.old_exports import FORMER_RUN_COLUMNS, convert_to_former_run_row
 from ledger.audit.integrity.records import get_text, parse_commit_of_any_version, try_parse_json
-from ledger.audit.integrity.verify import Check, PlanFiles, VerifyReport, describe_row
+from ledger.audit.integrity.results import Check, VerifyReport, describe_row
+from ledger.audit.integrity.runs import PlanFiles
 from ledger.core.principal import Principal
 from ledger.events.catalog import EventKind
 from ledger.events.commit import PlanCommit

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from ledger.audit.bounds import Bound
-from ledger.audit.integrity.verify import VerifyReport
+from ledger.audit.integrity.results import VerifyReport
 from ledger.core.errors import NotFoundError
 from ledger.store.changes import Selection
 from ledger.store.ledger import Ledger

@@ -31,7 +31,7 @@ from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, 
 from ledger.audit.history.resumptions import RunStart, list_resumptions, read_starts
 from ledger.audit.history.signoff import Signoff
 from ledger.audit.integrity.checkpoint import parse_checkpoint_event
-from ledger.audit.integrity.verify import VerifyReport
+from ledger.audit.integrity.results import VerifyReport
 from ledger.audit.report.evidence import EvidenceEnd, find_ledger_end, get_export_end
 from ledger.audit.report.freezes import FrozenMerge, Halt, list_frozen_merges, list_halts
 from ledger.audit.report.merged_runs import MergedRunCheck, WeakerRun, list_admissions
