@@ -18,12 +18,12 @@ from ledger.database.connections import (
     Connection,
     Timeouts,
     find_pending_migrations,
-    get_query,
     load_migrations,
     open_connection,
     transaction,
 )
 from ledger.database.errors import translate_errors
+from ledger.database.queries import get_query
 
 _TIMEOUTS = Timeouts(lock=60.0, statement=600.0)
 _SCRAM_ITERATIONS = 4096

@@ -115,12 +115,12 @@ class PlanQueries:
         """
         await self._session.fetch_value(
             "store_plan",
-            bytes.fromhex(checksum),
-            body.decode(),
-            [line.decode() for line in lines],
-            object_keys,
-            [line.decode() for line in coverage or ()],
-            b"".join(claims or ()),
+            checksum=bytes.fromhex(checksum),
+            body=body.decode(),
+            lines=[line.decode() for line in lines],
+            object_keys=object_keys,
+            coverage=[line.decode() for line in coverage or ()],
+            claims=b"".join(claims or ()),
         )
 
     async def get_body(self, checksum: str) -> str | None:
@@ -195,13 +195,13 @@ class PlanQueries:
         is_partial = json.loads(manifest).get("only") is not None
         await self._session.fetch_value(
             "store_artifact",
-            binding_id,
-            run_id,
-            bytes.fromhex(checksum),
-            source,
-            manifest,
-            bytes.fromhex(digest),
-            is_partial,
+            binding_id=binding_id,
+            run_id=run_id,
+            plan_checksum=bytes.fromhex(checksum),
+            source=source,
+            manifest=manifest,
+            artifact_digest=bytes.fromhex(digest),
+            is_partial=is_partial,
         )
 
     async def get_artifact(self, binding_id: int, run_id: str) -> StoredArtifact | None:

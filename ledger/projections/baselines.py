@@ -59,7 +59,11 @@ async def read_node_writes(tx: Transaction, run_id: str, run: RunProgress) -> di
     relinked = set()
     for node_ids in split_batches(sorted(run.just_written_kinds)):
         records = await tx.session.fetch_all(
-            "fold_read_baseline_writes", tx.binding_id, node_ids, run_id, run.is_revert
+            "fold_read_baseline_writes",
+            binding_id=tx.binding_id,
+            node_ids=node_ids,
+            run_id=run_id,
+            is_revert=run.is_revert,
         )
         for record in records:
             row = FieldWriteRow(**record)

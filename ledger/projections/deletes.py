@@ -50,7 +50,7 @@ async def fold_delete(tx: Transaction, outcome: Outcome, ends: LinkEnds) -> None
         remaining = _drop_removed_links(item, run_writes, ends)
         rows += _build_removal_rows(outcome, remaining, last_writes[item.id])
     if outcome.is_applied:
-        links = await tx.session.fetch_by_peers("fold_read_links", tx.binding_id, cascade)
+        links = await tx.session.fetch_by_peers("fold_read_links", binding_id=tx.binding_id, peer_ids=cascade)
         distinct_links = {(link["node_id"], link["field"]): link for link in links}
         for link in distinct_links.values():
             lost = lost_peers.get(link["node_id"], set())

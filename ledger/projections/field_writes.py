@@ -314,5 +314,7 @@ async def _delete_unsent_nulls(tx: Transaction, outcomes: Iterable[Outcome]) -> 
     for outcome in outcomes:
         unsent += [(outcome.node_id, field, outcome.position) for field in outcome.omitted_fields]
     if unsent:
-        columns = zip(*unsent, strict=True)
-        await tx.session.fetch_all("fold_delete_unsent_nulls", tx.binding_id, *columns)
+        node_ids, fields, positions = zip(*unsent, strict=True)
+        await tx.session.fetch_all(
+            "fold_delete_unsent_nulls", binding_id=tx.binding_id, node_ids=node_ids, fields=fields, positions=positions
+        )

@@ -47,9 +47,14 @@ async def read_peer_updates(tx: Transaction, outcomes: Sequence[Outcome]) -> dic
     if not operation_ids:
         return {}
     first = outcomes[0]
-    run = (first.log_binding_id, first.run_id, bytes.fromhex(first.checksum))
     updates = {}
-    for row in await tx.session.fetch_all("fold_read_applied", *run, sorted(operation_ids)):
+    for row in await tx.session.fetch_all(
+        "fold_read_applied",
+        binding_id=first.log_binding_id,
+        run_id=first.run_id,
+        plan_checksum=bytes.fromhex(first.checksum),
+        operation_ids=sorted(operation_ids),
+    ):
         observed = observed_values(json.loads(row["line"]))
         updates[row["operation_id"]] = PeerUpdate(row["position"], row["resumed_position"], observed)
     return updates

@@ -157,7 +157,9 @@ async def correct_peers(tx: Transaction, peers: Iterable[Guess]) -> None:
 async def _read_children(tx: Transaction, peers: Sequence[Guess]) -> dict[bytes, list[str]]:
     """Return the nodes whose claims link to the parents of ``peers``. The keys are comparable with ``_build_key``."""
     parent_ids = {str(parent.node_id) for peer in peers for parent in peer.parents.values()}
-    rows = await tx.session.fetch_by_peers("fold_nodes_linking_to", tx.binding_id, parent_ids, None, None)
+    rows = await tx.session.fetch_by_peers(
+        "fold_nodes_linking_to", binding_id=tx.binding_id, peer_ids=parent_ids, base_id=None, base_position=None
+    )
     field_sets = {frozenset(peer.name.identity) for peer in peers}
     children = defaultdict(list)
     for node_ids in split_batches({row["node_id"] for row in rows}):

@@ -187,7 +187,9 @@ class NodeIndex:
     def _put(self, node: _NodeRow) -> None:
         self._nodes[node.node_id] = self._changed_nodes[node.node_id] = node
 
-    async def _upsert(self, query: str, rows: Sequence[tuple[Any, ...]]) -> None:
+    async def _upsert(self, query: str, rows: Sequence[_NodeRow | _NameRow]) -> None:
+        """Run a query that takes an array for each field of the rows, under the field's name."""
         if rows:
             columns = zip(*rows, strict=True)
-            await self._tx.session.fetch_all(query, self._tx.binding_id, *columns)
+            arrays = dict(zip(rows[0]._fields, columns, strict=True))
+            await self._tx.session.fetch_all(query, binding_id=self._tx.binding_id, **arrays)

@@ -81,13 +81,13 @@ async def fold_runs(tx: Transaction, page: Page) -> None:
 async def _save_observation(tx: Transaction, position: int, observation: WriteObserved) -> None:
     await tx.session.fetch_all(
         "save_observation",
-        tx.binding_id,
-        observation.outcome_position,
-        position,
-        observation.effect,
-        OUTCOME_BY_EFFECT[observation.effect],
-        observation.node_id,
-        observation.describe(),
+        binding_id=tx.binding_id,
+        outcome_position=observation.outcome_position,
+        observed_position=position,
+        effect=observation.effect,
+        outcome=OUTCOME_BY_EFFECT[observation.effect],
+        node_id=observation.node_id,
+        sentence=observation.describe(),
     )
 
 

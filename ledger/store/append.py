@@ -18,17 +18,10 @@ from typing import Any, Self
 from tenacity import AsyncRetrying, retry_if_exception, stop_after_attempt, wait_random_exponential
 
 from ledger.core.cancellation import run_shielded
-from ledger.database.connections import (
-    Connection,
-    Timeouts,
-    check_server,
-    describe_query,
-    get_query,
-    open_connection,
-    retry_transient,
-)
+from ledger.database.connections import Connection, Timeouts, check_server, open_connection, retry_transient
 from ledger.database.errors import EPOCH_MOVED, LeaseHeldError, StoreError, translate_errors
 from ledger.database.log import AppendResult, InFlight, Lease, encode_events, parse_in_flight
+from ledger.database.queries import bind_query, describe_query
 from ledger.events.bodies.destination import WriterOpened
 from ledger.events.envelope import NewEvent, new_event
 from ledger.store.inbox import CommandState
@@ -106,7 +99,7 @@ class WriterStore:
 
     async def renew(self, lease: Lease) -> None:
         """Extend the lease to ``lease.ttl`` seconds from now. Raise ``FencedError`` if it was lost."""
-        await self._fetch_row("renew", lease.binding_id, lease.owner, lease.epoch, lease.ttl)
+        await self._fetch_row("renew", binding_id=lease.binding_id, owner=lease.owner, epoch=lease.epoch, ttl=lease.ttl)
 
     async def release(self, lease: Lease) -> None:
         """Release the lease. Raise ``FencedError`` if it was lost."""
@@ -150,15 +143,15 @@ class WriterStore:
                 await self._fetch_row("store_detail", event.detail)
         row = await self._fetch_row(
             "append",
-            lease.binding_id,
-            lease.owner,
-            lease.epoch,
-            encode_events(events),
-            json.dumps(asdict(in_flight) | {"stays_on_branch": stays_on_branch}) if in_flight else None,
-            settle,
-            json.dumps(dict(close_commands)),
-            known_head.position if known_head else None,
-            known_head.hash if known_head else None,
+            binding_id=lease.binding_id,
+            owner=lease.owner,
+            epoch=lease.epoch,
+            events=encode_events(events),
+            in_flight=json.dumps(asdict(in_flight) | {"stays_on_branch": stays_on_branch}) if in_flight else None,
+            settle=settle,
+            close_commands=json.dumps(dict(close_commands)),
+            known_position=known_head.position if known_head else None,
+            known_hash=known_head.hash if known_head else None,
         )
         return AppendResult(row["first_position"], row["last_position"], row["head_hash"])
 
@@ -173,7 +166,15 @@ class WriterStore:
         body = WriterOpened(epoch=last_epoch + 1, process_id=owner, host=host, role=binding["role"])
         event = new_event(body, url=url, branch=branch, key=body.epoch)
         row = await self._fetch_row(
-            "claim", binding_id, owner, ttl, settle, host, last_epoch, event.event_id, event.body.decode()
+            "claim",
+            binding_id=binding_id,
+            owner=owner,
+            ttl=ttl,
+            settle=settle,
+            host=host,
+            expected_epoch=last_epoch,
+            event_id=event.event_id,
+            body=event.body.decode(),
         )
         return Lease(
             binding_id=binding_id,
@@ -186,25 +187,26 @@ class WriterStore:
             settle_for=row["settle_for"],
         )
 
-    async def _fetch_row(self, name: str, *arguments: Any, retry_for: float | None = None) -> Any:
+    async def _fetch_row(self, name: str, /, *numbered: Any, retry_for: float | None = None, **named: Any) -> Any:
         """Run a named query to its end, and only then raise any cancellation."""
+        text, arguments = bind_query(name, numbered, named)
 
         async def fetch() -> Any:
             with translate_errors(describe_query(name)):
                 async with self._lock:
-                    return await retry_transient(retry_for or self._retry_for, self._fetch_once, name, arguments)
+                    return await retry_transient(retry_for or self._retry_for, self._fetch_once, text, arguments)
 
         outcome = await run_shielded(fetch())
         if outcome.cancelled is not None:
             raise outcome.cancelled from outcome.error
         return outcome.result()
 
-    async def _fetch_once(self, name: str, arguments: Sequence[Any]) -> Any:
+    async def _fetch_once(self, text: str, arguments: Sequence[Any]) -> Any:
         connection = await self._connect()
         # Cut the connection instead of using the driver's timeout, whose cancel request could itself hang.
         timer = asyncio.get_running_loop().call_later(self._timeouts.command, connection.terminate)
         try:
-            return await connection.fetchrow(get_query(name), *arguments)
+            return await connection.fetchrow(text, *arguments)
         finally:
             timer.cancel()
 

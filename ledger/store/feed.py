@@ -71,6 +71,12 @@ class FeedQueries:
 
     async def find_run_end(self, binding_id: int, run_id: str, at: int) -> RunEnd | None:
         """Return the end that a run has reached at a position, or None if it is in progress there."""
-        kinds = sorted(START_KINDS), sorted(RUN_END_KINDS)
-        row = await self._session.fetch_optional("feed_run_end", binding_id, run_id, at, *kinds)
+        row = await self._session.fetch_optional(
+            "feed_run_end",
+            binding_id=binding_id,
+            run_id=run_id,
+            position=at,
+            start_kinds=sorted(START_KINDS),
+            end_kinds=sorted(RUN_END_KINDS),
+        )
         return None if row is None else RunEnd(**row)

@@ -154,9 +154,16 @@ class InboxQueries:
             EventKind.PLAN_COMMITTED, url=row.url, branch=row.branch, key=commit.commit_id, run_id=commit.run_id
         )
         refusal = _build_freeze_refusal(commit).canonical_bytes().decode() if record_if_frozen else None
-        arguments = (binding_id, uuid.uuid4(), event_id, commit.canonical_bytes().decode(), refusal)
         return StoredCommand(
-            **await self._session.fetch_one("submit_commit", *arguments, action=f"commit run {commit.run_id}")
+            **await self._session.fetch_one(
+                "submit_commit",
+                binding_id=binding_id,
+                command_id=uuid.uuid4(),
+                event_id=event_id,
+                body=commit.canonical_bytes().decode(),
+                refusal=refusal,
+                action=f"commit run {commit.run_id}",
+            )
         )
 
     async def submit_resume(
@@ -196,13 +203,20 @@ class InboxQueries:
         A run is omitted if it was stopped or resumed, if its sync is paused, or if its source has a later run.
         """
         writer = json.dumps(WRITER.to_fields())
-        rows = await self._session.fetch_all("interrupted_runs", url, branch, min_age, max_age, writer)
+        rows = await self._session.fetch_all(
+            "interrupted_runs", url=url, branch=branch, min_age=min_age, max_age=max_age, writer=writer
+        )
         return [build_record(InterruptedRun, row, policy=Policy.model_validate_json(row["policy"])) for row in rows]
 
     async def find_retry_obstacle(self, run: Run) -> RetryObstacle | None:
         """Return the reason not to continue a failed or interrupted run automatically, or None."""
-        arguments = (run.binding_id, run.run_id, run.ended_at, run.reverts is not None)
-        obstacle: RetryObstacle | None = await self._session.fetch_value("retry_obstacle", *arguments)
+        obstacle: RetryObstacle | None = await self._session.fetch_value(
+            "retry_obstacle",
+            binding_id=run.binding_id,
+            run_id=run.run_id,
+            ended_at=run.ended_at,
+            is_revert=run.reverts is not None,
+        )
         return obstacle
 
     async def submit_stop(
@@ -255,8 +269,15 @@ class InboxQueries:
         self, binding_id: int, command_id: uuid.UUID | None, kind: CommandKind, run_id: str, body: dict[str, Any]
     ) -> StoredCommand:
         _check_text_sizes(body["actor"], body["reason"])
-        arguments = (binding_id, command_id or uuid.uuid4(), kind, run_id, canonical_json_text(body))
-        row = await self._session.fetch_one("submit_command", *arguments, action=f"{kind} run {run_id}")
+        row = await self._session.fetch_one(
+            "submit_command",
+            binding_id=binding_id,
+            command_id=command_id or uuid.uuid4(),
+            kind=kind,
+            run_id=run_id,
+            body=canonical_json_text(body),
+            action=f"{kind} run {run_id}",
+        )
         return StoredCommand(**row)
 
     async def refuse_message(
@@ -272,9 +293,20 @@ class InboxQueries:
                 an untrusted message cannot end a run.
         """
         reason = "\n".join(str(finding) for finding in findings)
-        message = (location.topic, location.partition, location.offset, digest, reason)
         if binding is None:
-            return bool(await self._session.fetch_value("refuse_message", *message, None, None, None))
+            return bool(
+                await self._session.fetch_value(
+                    "refuse_message",
+                    topic=location.topic,
+                    partition=location.partition,
+                    offset=location.offset,
+                    digest=digest,
+                    reason=reason,
+                    binding_id=None,
+                    event_id=None,
+                    event_body=None,
+                )
+            )
         # A topic that is created again reuses its offsets, so the event ID depends on the digest too.
         event = new_event(
             PlanRefused(findings=list(findings)),
@@ -283,14 +315,32 @@ class InboxQueries:
             key=f"{location}/{digest.hex()}",
         )
         return bool(
-            await self._session.fetch_value("refuse_message", *message, binding.id, event.event_id, event.body.decode())
+            await self._session.fetch_value(
+                "refuse_message",
+                topic=location.topic,
+                partition=location.partition,
+                offset=location.offset,
+                digest=digest,
+                reason=reason,
+                binding_id=binding.id,
+                event_id=event.event_id,
+                event_body=event.body.decode(),
+            )
         )
 
     async def list_refused_messages(
         self, *, before: tuple[datetime, str, int, int] | None = None, limit: int
     ) -> list[RefusedMessage]:
         """Return refused messages, newest first. ``before`` is the time, topic, partition and offset of a message."""
-        rows = await self._session.fetch_all("refused_messages", *(before or (None, None, None, None)), limit)
+        time, topic, partition, offset = before or (None, None, None, None)
+        rows = await self._session.fetch_all(
+            "refused_messages",
+            before_time=time,
+            before_topic=topic,
+            before_partition=partition,
+            before_offset=offset,
+            limit=limit,
+        )
         return [RefusedMessage(**row) for row in rows]
 
     async def get_message_refusal(self, location: MessageLocation, body: bytes | None = None) -> str | None:
@@ -300,7 +350,7 @@ class InboxQueries:
         """
         digest = None if body is None else hashlib.sha256(body).digest()
         reason = await self._session.fetch_value(
-            "message_refusal", location.topic, location.partition, location.offset, digest
+            "message_refusal", topic=location.topic, partition=location.partition, offset=location.offset, digest=digest
         )
         return None if reason is None else str(reason)
 

@@ -77,7 +77,9 @@ class LinkQueries:
         """Return the nodes of some kinds whose claims have ever linked to each of ``node_ids``, by the latter's id."""
         linking: dict[str, set[str]] = {node_id: set() for node_id in node_ids}
         for binding_id in binding_ids:
-            rows = await self._session.fetch_by_peers("presently_linking_nodes", binding_id, node_ids, list(kinds))
+            rows = await self._session.fetch_by_peers(
+                "presently_linking_nodes", binding_id=binding_id, peer_ids=node_ids, kinds=list(kinds)
+            )
             rows += await self._session.fetch_all("formerly_linking_nodes", binding_id, list(node_ids), list(kinds))
             for row in rows:
                 linking[row["peer_id"]].add(row["node_id"])
@@ -103,7 +105,9 @@ class LinkQueries:
         self, binding_id: int, node_ids: Collection[str], peer_fields: Collection[str]
     ) -> list[OtherEnd]:
         """Return the fields with certain names that may have linked to some nodes, sorted."""
-        rows = await self._session.fetch_by_peers("other_ends", binding_id, node_ids, list(peer_fields))
+        rows = await self._session.fetch_by_peers(
+            "other_ends", binding_id=binding_id, peer_ids=node_ids, fields=list(peer_fields)
+        )
         return sorted(OtherEnd(**row) for row in rows)
 
     async def list_writes_of_fields(
@@ -112,5 +116,7 @@ class LinkQueries:
         """Return the writes to some fields, each given as a node id and a name, oldest first, without unlinks."""
         node_ids = [node_id for node_id, _ in fields]
         names = [name for _, name in fields]
-        rows = await self._session.fetch_all("writes_of_fields", binding_id, node_ids, names, until)
+        rows = await self._session.fetch_all(
+            "writes_of_fields", binding_id=binding_id, node_ids=node_ids, fields=names, until=until
+        )
         return [parse_write(row) for row in rows]

@@ -113,11 +113,11 @@ class LossQueries:
         """Look for known heads in the log of a binding, which need not be registered."""
         row = await self._session.fetch_one(
             "compare_heads",
-            binding.url,
-            binding.branch,
-            [head.position for head in heads],
-            [head.hash for head in heads],
-            [head.seen_at for head in heads],
+            url=binding.url,
+            branch=binding.branch,
+            positions=[head.position for head in heads],
+            hashes=[head.hash for head in heads],
+            seen_times=[head.seen_at for head in heads],
         )
         if row["is_standby"]:
             return Comparison(head=None)
@@ -137,7 +137,13 @@ class LossQueries:
         """Tell all other processes of a lost head. This needs a writer's login, and can be repeated."""
         url, branch = head.binding.url, head.binding.branch
         await self._session.fetch_value(
-            "report_lost_head", url, branch, head.position, head.hash, head.seen_at, head.origin
+            "report_lost_head",
+            url=url,
+            branch=branch,
+            position=head.position,
+            hash=head.hash,
+            seen_at=head.seen_at,
+            origin=head.origin,
         )
 
     async def list_lost_heads(self) -> list[KnownHead]:

@@ -313,7 +313,9 @@ class OwnershipQueries:
         """
         base = await self._catch_up_with_base(binding_id)
         base_id = base and base.binding_id
-        rows = await self._session.fetch_all("count_claimed_values", binding_id, base_id, kind, only_conflicts)
+        rows = await self._session.fetch_all(
+            "count_claimed_values", binding_id=binding_id, base_id=base_id, kind=kind, only_conflicts=only_conflicts
+        )
         return [ValueCount(*row) for row in rows if row["differs"] or not only_conflicts]
 
     async def list_claimed_values(
@@ -328,15 +330,33 @@ class OwnershipQueries:
         if not counts:
             return []
         kinds, fields, owners, sources, differs, _, choices = zip(*counts, strict=True)
-        wanted = kinds, fields, owners, sources, all(differs)
         base_id = base and base.binding_id
-        rows = await self._session.fetch_all("list_claimed_values", binding_id, base_id, *wanted, start, limit, choices)
+        rows = await self._session.fetch_all(
+            "list_claimed_values",
+            binding_id=binding_id,
+            base_id=base_id,
+            kinds=kinds,
+            fields=fields,
+            owners=owners,
+            sources=sources,
+            differs=all(differs),
+            offset=start,
+            limit=limit,
+            choices=choices,
+        )
         return [ValueKey(*row) for row in rows]
 
     async def find_taken_fields(self, binding_id: int, node_id: str, position: int) -> set[str]:
         """Return the fields of a node whose owner at ``position`` took over from a source that still had a value."""
         base = await read_base(self._session, binding_id, position) or Base(None, None)
-        rows = await self._session.fetch_all("taken_fields", binding_id, node_id, position, *base)
+        rows = await self._session.fetch_all(
+            "taken_fields",
+            binding_id=binding_id,
+            node_id=node_id,
+            position=position,
+            base_id=base.binding_id,
+            base_position=base.position,
+        )
         return {row["field"] for row in rows}
 
     async def read_precedence(self, binding_id: int, position: int | None = None) -> Precedence:

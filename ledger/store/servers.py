@@ -75,8 +75,17 @@ class ServerQueries:
         change = history.changes[-1]
         if change.position is None:
             return change
-        arguments = (binding_id, list(names), len(history.changes), change.position)
-        return None if await self._session.fetch_value("is_server_change_repaired", *arguments) else change
+        return (
+            None
+            if await self._session.fetch_value(
+                "is_server_change_repaired",
+                binding_id=binding_id,
+                source_names=list(names),
+                change_number=len(history.changes),
+                change_position=change.position,
+            )
+            else change
+        )
 
     async def is_url_in_use(self, url: str) -> bool:
         """Return whether a writer has identified a server, or started a run, in any log of ``url``."""
@@ -118,5 +127,7 @@ class ServerQueries:
         self, binding_id: int, source: str, after: int, *, until: int
     ) -> list[tuple[str, str, Any]]:
         """Return the node, field and old value of a sample of a source's attribute updates between two positions."""
-        rows = await self._session.fetch_all("replaced_values", binding_id, source, after, until)
+        rows = await self._session.fetch_all(
+            "replaced_values", binding_id=binding_id, source=source, after=after, until=until
+        )
         return [(node_id, field, json.loads(old)) for node_id, field, old in rows]

@@ -100,7 +100,14 @@ class TokenQueries:
             StoreError: The lifetime is invalid.
         """
         expires_at: datetime | None = await self._session.fetch_value(
-            "create_api_token", token_id, name, role, digest, seconds, sources, actor
+            "create_api_token",
+            token_id=token_id,
+            name=name,
+            role=role,
+            digest=digest,
+            seconds=seconds,
+            sources=sources,
+            actor=actor,
         )
         return expires_at
 
@@ -133,7 +140,9 @@ class TokenQueries:
         self, token_id: str, *, digest: bytes, name: str, subject: str, roles: Sequence[str], seconds: float
     ) -> None:
         """Store the token of a person who has signed in. It lasts for ``seconds``, and at most 30 days."""
-        await self._session.fetch_value("sign_in", token_id, digest, name, subject, roles, seconds)
+        await self._session.fetch_value(
+            "sign_in", token_id=token_id, digest=digest, name=name, subject=subject, roles=roles, seconds=seconds
+        )
 
     async def begin_session(self, token_id: str, *, digest: bytes, parent: str, seconds: float) -> bool:
         """Store a session token that has the rights of ``parent``, and does not outlive it.
@@ -142,7 +151,11 @@ class TokenQueries:
 
         Return False if ``parent`` is not active, or is a session itself.
         """
-        return bool(await self._session.fetch_value("begin_session", parent, token_id, digest, seconds))
+        return bool(
+            await self._session.fetch_value(
+                "begin_session", parent_token=parent, token_id=token_id, digest=digest, seconds=seconds
+            )
+        )
 
     async def end_session(self, token: str) -> None:
         """Revoke a token, given as its full text, if it came from :meth:`sign_in` or :meth:`begin_session`."""

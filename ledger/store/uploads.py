@@ -45,7 +45,14 @@ class UploadQueries:
         """
         contents = await asyncio.to_thread(lambda: [zlib.compress(data, level=1) for data in files.values()])
         body = commit.canonical_bytes().decode()
-        await self._session.fetch_value("store_upload", _hash_commit(sent), commit.via, body, list(files), contents)
+        await self._session.fetch_value(
+            "store_upload",
+            digest=_hash_commit(sent),
+            token_id=commit.via,
+            body=body,
+            paths=list(files),
+            contents=contents,
+        )
 
     async def has_files(self, commit: PlanCommit) -> bool:
         """Return whether the database has the files of a commit."""

@@ -70,7 +70,7 @@ class WorkerQueries:
     ) -> None:
         """Register a worker as alive for ``ttl`` seconds."""
         names = sorted(str(binding) for binding in serves)
-        await self._session.fetch_value("send_heartbeat", worker_id, host, names, ttl)
+        await self._session.fetch_value("send_heartbeat", worker_id=worker_id, host=host, serves=names, ttl=ttl)
 
     async def list_live(self) -> list[LiveWorker]:
         """Return the workers with a current heartbeat."""
@@ -112,7 +112,11 @@ class WorkerQueries:
 
         Return False if another worker saved a version first.
         """
-        return bool(await self._session.fetch_value("save_outbox", receiver, version, outbox, lock_seconds))
+        return bool(
+            await self._session.fetch_value(
+                "save_outbox", receiver=receiver, version=version, outbox=outbox, lock_seconds=lock_seconds
+            )
+        )
 
     # The relay
 
@@ -125,7 +129,7 @@ class WorkerQueries:
             LeaseHeldError: Another process holds the relay.
             StoreError: The binding does not exist.
         """
-        row = await self._session.fetch_one("claim_relay", binding_id, topic, owner, ttl)
+        row = await self._session.fetch_one("claim_relay", binding_id=binding_id, topic=topic, owner=owner, ttl=ttl)
         return RelayClaim(binding_id, topic, owner, row["epoch"], row["position"])
 
     async def advance_relay(self, claim: RelayClaim, *, position: int, hash_: bytes, ttl: float) -> None:
@@ -136,7 +140,14 @@ class WorkerQueries:
             IntegrityError: The cursor would move backwards or to an event that is not in this log.
         """
         await self._session.fetch_value(
-            "advance_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch, position, hash_, ttl
+            "advance_relay",
+            binding_id=claim.binding_id,
+            topic=claim.topic,
+            owner=claim.owner,
+            epoch=claim.epoch,
+            position=position,
+            hash=hash_,
+            ttl=ttl,
         )
 
     async def set_relay_topic(self, claim: RelayClaim, topic_id: str) -> int:
@@ -146,13 +157,20 @@ class WorkerQueries:
             FencedError: Another process has taken over.
         """
         row = await self._session.fetch_one(
-            "set_relay_topic", claim.binding_id, claim.topic, claim.owner, claim.epoch, topic_id
+            "set_relay_topic",
+            binding_id=claim.binding_id,
+            topic=claim.topic,
+            owner=claim.owner,
+            epoch=claim.epoch,
+            topic_id=topic_id,
         )
         return int(row["position"])
 
     async def release_relay(self, claim: RelayClaim) -> None:
         """Release the claim so that another process can take over immediately."""
-        await self._session.fetch_value("release_relay", claim.binding_id, claim.topic, claim.owner, claim.epoch)
+        await self._session.fetch_value(
+            "release_relay", binding_id=claim.binding_id, topic=claim.topic, owner=claim.owner, epoch=claim.epoch
+        )
 
     # Metrics
 

@@ -92,9 +92,9 @@ select (select run_id from chain where steps > 0 order by steps desc limit 1);
 
 -- name: decide_plan
 -- action: record the decision
--- Record a decision. $6 is an approver's whole token, or null.
-select ledger.decide_plan($1, $2, $3, $4, $5, $6, $7, $8);
+-- The token is an approver's whole token, or null.
+select ledger.decide_plan(:binding_id, :run_id, :kind, :checksum, :reason, :token, :principal, :targets);
 
 -- name: narrow_request
 -- action: record the rest of the request
-select ledger.narrow_request($1, $2, $3, $4);
+select ledger.narrow_request(:binding_id, :run_id, :commit, :request);

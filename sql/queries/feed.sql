@@ -26,11 +26,12 @@ where e.binding_id = $1 and e.position > $2 and e.position <= $3 and e.ordinal i
 order by e.position;
 
 -- name: feed_run_end
--- The end that run $2 of binding $1 has reached at position $3, with the checked outcomes of its operations until then.
--- $4 are the kinds that start a run, and $5 those that end one. There is no row while the run is in progress.
+-- The end that a run has reached at a position, with the checked outcomes of its operations until then. There is no row
+-- while the run is in progress.
 with boundary as (
     select position, kind, recorded_at from ledger.event
-    where binding_id = $1 and run_id = $2 and position <= $3 and (kind = any ($4::text[]) or kind = any ($5::text[]))
+    where binding_id = :binding_id and run_id = :run_id and position <= :position
+      and (kind = any (:start_kinds::text[]) or kind = any (:end_kinds::text[]))
     order by position desc limit 1
 )
 select b.position, b.kind, b.recorded_at, greatest(b.position, counts.last_check) as revision,
@@ -43,9 +44,9 @@ cross join lateral (
     from (
         select distinct on (ordinal) outcome, max(observed_position) over (partition by ordinal) as last_check
         from (select ordinal, position, outcome, observed_position from ledger.operation
-              where binding_id = $1 and run_id = $2 offset 0) a
+              where binding_id = :binding_id and run_id = :run_id offset 0) a
         where position < b.position
         order by ordinal, array_position(array['applied', 'skipped', 'unknown', 'failed'], outcome::text)
     ) operation
 ) counts
-where b.kind = any ($5);
+where b.kind = any (:end_kinds);

@@ -62,29 +62,34 @@ order by m.position, m.node_id;
 
 -- name: fold_save_nodes
 insert into ledger.node (binding_id, node_id, kind, name, identity, object_key, created_position, deleted_position)
-select $1, * from unnest($2::text[], $3::text[], $4::text[], $5::jsonb[], $6::bytea[], $7::bigint[], $8::bigint[])
+select :binding_id, *
+from unnest(:node_id::text[], :kind::text[], :name::text[], :identity::jsonb[],
+            :object_key::bytea[], :created_position::bigint[], :deleted_position::bigint[])
 on conflict (binding_id, node_id) do update
 set kind = excluded.kind, name = excluded.name, identity = excluded.identity, object_key = excluded.object_key,
     created_position = excluded.created_position, deleted_position = excluded.deleted_position;
 
 -- name: fold_save_names
 insert into ledger.node_name (binding_id, node_id, object_key, kind, identity, name, search_name, position)
-select $1, * from unnest($2::text[], $3::bytea[], $4::text[], $5::jsonb[], $6::text[], $7::text[], $8::bigint[])
+select :binding_id, *
+from unnest(:node_id::text[], :object_key::bytea[], :kind::text[], :identity::jsonb[],
+            :name::text[], :search_name::text[], :position::bigint[])
 on conflict (binding_id, node_id, object_key) do update set position = excluded.position;
 
 -- name: fold_add_search_names
 insert into ledger.node_name (binding_id, node_id, object_key, kind, identity, name, search_name, position)
-select $1, * from unnest($2::text[], $3::bytea[], $4::text[], $5::jsonb[], $6::text[], $7::text[], $8::bigint[])
+select :binding_id, *
+from unnest(:node_id::text[], :object_key::bytea[], :kind::text[], :identity::jsonb[],
+            :name::text[], :search_name::text[], :position::bigint[])
 on conflict do nothing;
 
 -- name: fold_run_start
 select min(position) from ledger.event where binding_id = $1 and run_id = $2 and kind = 'run.started';
 
 -- name: fold_deleted_since_commit
--- Those of the nodes $4 that were deleted after the commit of run $2, and before position $3.
 select node_id from ledger.node
-where binding_id = $1 and node_id = any($4::text[]) and deleted_position < $3
-  and deleted_position > (select min(position) from ledger.event where binding_id = $1 and run_id = $2);
+where binding_id = :binding_id and node_id = any(:node_ids::text[]) and deleted_position < :before
+  and deleted_position > (select min(position) from ledger.event where binding_id = :binding_id and run_id = :run_id);
 
 -- name: fold_read_freshness
 -- The result of the freshness check with which run $2 last started or resumed before position $3.
@@ -100,18 +105,19 @@ where plan_checksum = $1
 order by ordinal;
 
 -- name: fold_read_applied
--- Those of the operations $4 that run $2 has applied in log $1, with the run's next resumption, if any, and their
--- coverage lines in plan $3.
+-- Those of the operations that a run has applied, with their coverage lines and the run's next resumption, if any.
 select e.operation_id, e.position, c.line,
        (select min(position) from ledger.event
-        where binding_id = $1 and run_id = $2 and kind = 'run.resumed' and position > e.position) as resumed_position
-from unnest($4::text[]) as wanted (operation_id)
+        where binding_id = :binding_id and run_id = :run_id and kind = 'run.resumed' and position > e.position)
+            as resumed_position
+from unnest(:operation_ids::text[]) as wanted (operation_id)
 cross join lateral (
     select operation_id, position from ledger.event
-    where (binding_id, run_id, operation_id) = ($1, $2, wanted.operation_id) and kind = 'operation.applied' limit 1
+    where (binding_id, run_id, operation_id) = (:binding_id, :run_id, wanted.operation_id)
+      and kind = 'operation.applied' limit 1
 ) e
 cross join lateral (
-    select line from ledger.plan_coverage where plan_checksum = $3 and operation_id = e.operation_id
+    select line from ledger.plan_coverage where plan_checksum = :plan_checksum and operation_id = e.operation_id
     order by ordinal + 0 limit 1  -- The sum keeps this a lookup by operation, even without statistics.
 ) c;
 
@@ -136,52 +142,53 @@ cross join lateral (
 ) w;
 
 -- name: fold_read_baseline_writes
--- The last confirmed write to each field of the nodes $2, if run $3 made it. That of a create is left out if the
--- claims imply it, which spares a first load nearly all of its rows. Those of a revert ($4) imply nothing.
+-- The last confirmed write to each field of some nodes, if this run made it. That of a create is left out if the claims
+-- imply it, which spares a first load nearly all of its rows. Those of a revert imply nothing.
 -- A list can also be implied by the claims of its members. Those are missing if another plan of the pass has them.
 select w.*
-from unnest($2::text[]) as wanted (node_id)
+from unnest(:node_ids::text[]) as wanted (node_id)
 left join lateral (
     select owners::jsonb, baseline_overrides::text <> '{}' as has_overrides from ledger.ownership
-    where binding_id = $1 and node_id = wanted.node_id and to_position is null limit 1
+    where binding_id = :binding_id and node_id = wanted.node_id and to_position is null limit 1
 ) o on true
 cross join lateral (
     select distinct on (field) * from ledger.field_write
-    where binding_id = $1 and node_id = wanted.node_id and confirmed and action in ('create', 'update')
+    where binding_id = :binding_id and node_id = wanted.node_id and confirmed and action in ('create', 'update')
     order by field, position desc, branch_position desc
 ) w
-where w.run_id = $3
-  and ($4 or w.action = 'update' or o.has_overrides
+where w.run_id = :run_id
+  and (:is_revert or w.action = 'update' or o.has_overrides
        or not (o.owners ->> w.field is not distinct from w.source
                or w.peer_ids is not null and jsonb_typeof(w.new) = 'array' and not exists (
                    select from unnest(w.peer_ids) as member (node_id)
                    left join lateral (
                        select peer_ids from ledger.ownership
-                       where binding_id = $1 and node_id = member.node_id and to_position is null limit 1
+                       where binding_id = :binding_id and node_id = member.node_id and to_position is null limit 1
                    ) m on true
                    where m.peer_ids is null or w.node_id <> all(m.peer_ids)
                )));
 
 -- name: fold_read_links
--- The last confirmed writes that link to one of the nodes $2.
-with link as materialized (select * from ledger.field_write where peer_ids && $2::text[])
+-- The last confirmed writes that link to one of the peers.
+with link as materialized (select * from ledger.field_write where peer_ids && :peer_ids::text[])
 select * from link
-where binding_id = $1
+where binding_id = :binding_id
   and (position, branch_position) = (
       select position, branch_position from ledger.field_write
-      where binding_id = $1 and node_id = link.node_id and field = link.field and confirmed
+      where binding_id = :binding_id and node_id = link.node_id and field = link.field and confirmed
       order by position desc, branch_position desc limit 1
   );
 
 -- name: fold_delete_unsent_nulls
--- Remove the unconfirmed nulls of field $3 of node $2 up to position $4, which turned out not to have been sent.
+-- Remove the unconfirmed nulls of each field up to its position, which turned out not to have been sent.
 delete from ledger.field_write
 where ctid = any(array(
     select w.ctid
-    from unnest($2::text[], $3::text[], $4::bigint[]) as unsent (node_id, field, position)
+    from unnest(:node_ids::text[], :fields::text[], :positions::bigint[]) as unsent (node_id, field, position)
     cross join lateral (
         select ctid from ledger.field_write
-        where binding_id = $1 and node_id = unsent.node_id and field = unsent.field and position <= unsent.position
+        where binding_id = :binding_id and node_id = unsent.node_id and field = unsent.field
+          and position <= unsent.position
           and not confirmed and peer_ids is null and new = 'null'
         offset 0
     ) w
@@ -209,12 +216,12 @@ where binding_id = $1 and run_id = $2 and position <= $3
 order by position;
 
 -- name: fold_nodes_of_source
--- The nodes that source $2 claims, created or has dropped, including those of the default branch $3 at position $4.
+-- The nodes that a source claims, created or has dropped, including those of the default branch at its position.
 select distinct node_id from ledger.ownership
-where (binding_id = $1 and to_position is null
-       or binding_id = $3 and from_position <= $4 and coalesce(to_position > $4, true))
-  and (coalesce(claims -> $2::text, dropped_rows -> $2::text, released -> $2::text) is not null
-       or $2 in (created_by, orphan_of))
+where (binding_id = :binding_id and to_position is null
+       or binding_id = :base_id and from_position <= :base_position and coalesce(to_position > :base_position, true))
+  and (coalesce(claims -> :source::text, dropped_rows -> :source::text, released -> :source::text) is not null
+       or :source in (created_by, orphan_of))
 order by node_id;
 
 -- name: fold_nodes_of_kinds
@@ -239,14 +246,16 @@ select distinct claims -> $2::text ->> 'issuer' as issuer from ledger.ownership
 where binding_id = $1 and to_position is null and claims -> $2::text ->> 'issuer' is not null;
 
 -- name: fold_nodes_linking_to
--- The nodes with a claim on a link to one of the nodes $2, including those of the default branch $3 at position $4.
+-- The nodes with a claim on a link to one of the peers, including those of the default branch at its position.
 with linking as materialized (
-    select binding_id, node_id, from_position from ledger.ownership where to_position is null and peer_ids && $2::text[]
+    select binding_id, node_id, from_position from ledger.ownership
+    where to_position is null and peer_ids && :peer_ids::text[]
     union all
     select binding_id, node_id, from_position from ledger.ownership
-    where binding_id = $3 and to_position > $4 and peer_ids && $2::text[]
+    where binding_id = :base_id and to_position > :base_position and peer_ids && :peer_ids::text[]
 )
-select distinct node_id from linking where binding_id = $1 or binding_id = $3 and from_position <= $4 order by node_id;
+select distinct node_id from linking
+where binding_id = :binding_id or binding_id = :base_id and from_position <= :base_position order by node_id;
 
 -- name: fold_open_branch
 -- Forget the objects of earlier branches of this name at position $2. A revert may still need their ownership.

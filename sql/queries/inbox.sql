@@ -1,10 +1,12 @@
 -- name: submit_commit
--- Put a commit into the inbox and its plan.committed into the log. During a freeze, fail or record the refusal $5.
-select command_id, inbox_id, first, "position" from ledger.submit_commit($1, $2, $3, ledger.attribute($4), $5);
+-- Put a commit into the inbox and its plan.committed into the log. During a freeze, fail or record the refusal.
+select command_id, inbox_id, first, "position"
+from ledger.submit_commit(:binding_id, :command_id, :event_id, ledger.attribute(:body), :refusal);
 
 -- name: submit_command
 -- Put a resume or a stop into the inbox.
-select command_id, inbox_id, first, "position" from ledger.submit_command($1, $2, $3, $4, ledger.attribute($5));
+select command_id, inbox_id, first, "position"
+from ledger.submit_command(:binding_id, :command_id, :kind, :run_id, ledger.attribute(:body));
 
 -- name: attribute
 -- Add this login to the fields of a principal.
@@ -56,8 +58,8 @@ order by run_id <> $1, length(run_id), run_id desc
 limit 5;
 
 -- name: interrupted_runs
--- The fields of InterruptedRun for the server $1 and its branch $2, or all branches, from $4 ago until $3 ago. A delivered
--- run is listed under the default branch, where it has failed. $5 is the writer as a principal.
+-- The fields of InterruptedRun for one branch of a server, or for all. A delivered run is listed under the default
+-- branch, where it has failed. :writer is the writer as a principal.
 select r.binding_id, coalesce(own.id, r.binding_id) as outcome_binding_id, r.run_id, r.ended_position,
        commands.policy::text, commands.continuations
 from ledger.run r
@@ -66,12 +68,14 @@ left join lateral (
 ) own on true
 cross join lateral (
     select (array_agg(body::jsonb -> 'policy' order by inbox_id desc))[1] as policy,
-           count(*) filter (where kind = 'resume' and body::jsonb @> $5::jsonb) as continuations,
+           count(*) filter (where kind = 'resume' and body::jsonb @> :writer::jsonb) as continuations,
            bool_or(kind = 'stop' or state = 'open' or position >= r.ended_position) as is_attended
     from ledger.inbox where (binding_id, run_id) = (r.binding_id, r.run_id)
 ) commands
-where r.url = $1 and r.branch = coalesce($2, r.branch) and r.branch <> 'apply-ledger-' || r.run_id collate "default"
-  and r.state in ('interrupted', 'failed') and r.ended_at between now() - $4::interval and now() - $3::interval
+where r.url = :url and r.branch = coalesce(:branch, r.branch)
+  and r.branch <> 'apply-ledger-' || r.run_id collate "default"
+  and r.state in ('interrupted', 'failed')
+  and r.ended_at between now() - :max_age::interval and now() - :min_age::interval
   and not commands.is_attended
   and r.ended_position > (select start_position from ledger.present_life where binding_id = r.binding_id)
   and not exists (
@@ -91,16 +95,17 @@ where r.url = $1 and r.branch = coalesce($2, r.branch) and r.branch <> 'apply-le
 order by r.ended_at;
 
 -- name: retry_obstacle
--- The first RetryObstacle of run $2, which has ended at $3, or null. Pauses and passes say nothing about a revert, so
--- $4 tells whether the run is one.
+-- The first RetryObstacle of a run, or null. Pauses and passes say nothing about a revert.
 select case
-    when 'stop' = (select kind from ledger.inbox where (binding_id, run_id) = ($1, $2) order by inbox_id desc limit 1)
+    when 'stop' = (select kind from ledger.inbox where (binding_id, run_id) = (:binding_id, :run_id)
+                   order by inbox_id desc limit 1)
         then 'stopped'
     when exists (
         select from ledger.inbox later
-        where (later.binding_id, later.kind, later.source) = ($1, 'commit', c.source) and later.inbox_id > c.inbox_id)
+        where (later.binding_id, later.kind, later.source) = (:binding_id, 'commit', c.source)
+          and later.inbox_id > c.inbox_id)
         then 'later_commit'
-    when $4 then null
+    when :is_revert then null
     when exists (
         select from ledger.schedule s
         where (s.source, s.url, s.branch) = (c.source, b.url, b.branch) and s.paused_by is not null)
@@ -108,26 +113,27 @@ select case
     -- The pass that has committed the run also records its result afterwards.
     when exists (
         select from ledger.last_pass p
-        where (p.source, p.url, p.branch) = (c.source, b.url, b.branch) and p.checked_at > $3
+        where (p.source, p.url, p.branch) = (c.source, b.url, b.branch) and p.checked_at > :ended_at
           and (p.error <> '' or not coalesce(p.summary -> 'runs' ? c.run_id, false)))
         then 'later_pass'
 end
 from ledger.inbox c join ledger.binding b on b.id = c.binding_id
-where (c.binding_id, c.run_id, c.kind) = ($1, $2, 'commit');
+where (c.binding_id, c.run_id, c.kind) = (:binding_id, :run_id, 'commit');
 
 -- name: refuse_message
 -- action: record the refused message
 -- Record an invalid Kafka message.
-select ledger.refuse_message($1, $2, $3, $4, $5, $6, $7, $8);
+select ledger.refuse_message(:topic, :partition, :offset, :digest, :reason, :binding_id, :event_id, :event_body);
 
 -- name: message_refusal
 -- The reason why the message at this offset was refused. A null digest matches any message.
 select reason from ledger.intake_refusal
-where topic = $1 and partition = $2 and "offset" = $3 and digest = coalesce($4, digest)
+where topic = :topic and partition = :partition and "offset" = :offset and digest = coalesce(:digest, digest)
 order by recorded_at desc limit 1;
 
 -- name: refused_messages
--- Up to $5 refused messages before the key ($1, $2, $3, $4), newest first.
 select topic, partition, "offset", encode(digest, 'hex') as digest, reason, recorded_at from ledger.intake_refusal
-where $1::timestamptz is null or (recorded_at, topic, partition, "offset") < ($1, $2, $3::bigint, $4)
-order by recorded_at desc, topic desc, partition desc, "offset" desc limit $5;
+where :before_time::timestamptz is null
+   or (recorded_at, topic, partition, "offset") <
+       (:before_time, :before_topic, :before_partition::bigint, :before_offset)
+order by recorded_at desc, topic desc, partition desc, "offset" desc limit :limit;

@@ -29,12 +29,13 @@ from unnest($2::text[]) as wanted (node_id)
 cross join lateral (select * from ledger.ownership where binding_id = $1 and node_id = wanted.node_id offset 0) o;
 
 -- name: presently_linking_nodes
--- The nodes of the kinds $3 whose present claims link to one of the nodes $2.
+-- The nodes of some kinds whose present claims link to one of the peers.
 with linking as materialized (
-    select binding_id, node_id, kind, peer_ids from ledger.ownership where peer_ids && $2::text[] and to_position is null
+    select binding_id, node_id, kind, peer_ids from ledger.ownership
+    where peer_ids && :peer_ids::text[] and to_position is null
 )
 select node_id, peer_id from linking, unnest(peer_ids) peer_id
-where binding_id = $1 and kind = any ($3::text[]) and peer_id = any ($2);
+where binding_id = :binding_id and kind = any (:kinds::text[]) and peer_id = any (:peer_ids);
 
 -- name: formerly_linking_nodes
 -- The same for earlier claims. These have no index by peer, so the cost grows with the number of changed claims.
@@ -55,34 +56,37 @@ cross join lateral (select * from ledger.node where binding_id = $1 and node_id 
 select distinct field from ledger.field_write where binding_id = $1 and peer_ids is not null;
 
 -- name: other_ends
--- The fields named $3 of other nodes that may have linked to one of the nodes $2, or to which one of those has linked.
+-- The :fields of other nodes that may have linked to one of the :peer_ids, or to which one of those has linked.
 with written as materialized (
-    select binding_id, node_id, field, peer_ids from ledger.field_write where peer_ids && $2::text[]
+    select binding_id, node_id, field, peer_ids from ledger.field_write where peer_ids && :peer_ids::text[]
     union all
-    select binding_id, node_id, field, old_peer_ids from ledger.field_write where old_peer_ids && $2
+    select binding_id, node_id, field, old_peer_ids from ledger.field_write where old_peer_ids && :peer_ids
 ), candidate as (
     select linked collate "C" as node_id, node_id as peer_id from written, unnest(peer_ids) linked
-    where binding_id = $1 and field = any ($3::text[]) and linked = any ($2)
+    where binding_id = :binding_id and field = any (:fields::text[]) and linked = any (:peer_ids)
     union
-    select node_id, unnest(peer_ids) from ledger.field_write where binding_id = $1 and node_id = any ($2)
+    select node_id, unnest(peer_ids) from ledger.field_write
+    where binding_id = :binding_id and node_id = any (:peer_ids)
     union
-    select node_id, unnest(peer_ids) from ledger.ownership where binding_id = $1 and node_id = any ($2)
+    select node_id, unnest(peer_ids) from ledger.ownership where binding_id = :binding_id and node_id = any (:peer_ids)
 )
 select c.node_id, c.peer_id, n.kind as peer_kind, w.field as peer_field
 from candidate c
 cross join lateral (
-    select distinct field from ledger.field_write where binding_id = $1 and node_id = c.peer_id and field = any ($3)) w
-cross join lateral (select kind from ledger.node where binding_id = $1 and node_id = c.peer_id limit 1) n
+    select distinct field from ledger.field_write
+    where binding_id = :binding_id and node_id = c.peer_id and field = any (:fields)) w
+cross join lateral (select kind from ledger.node where binding_id = :binding_id and node_id = c.peer_id limit 1) n
 where c.node_id <> c.peer_id;
 
 -- name: writes_of_fields
--- The creates, updates and deletes for each pair of a node in $2 and a field in $3, up to position $4, oldest first.
+-- The creates, updates and deletes for each pair of a node and a field, oldest first.
 select w.node_id, w.field, position, action, run_id, source, recorded_at, old, new, peer_ids, confirmed, repeats,
        branch_position, is_old_checked, edit_author, found_name, source_edits, old_peer_ids
-from unnest($2::text[], $3::text[]) as wanted (node_id, field)
+from unnest(:node_ids::text[], :fields::text[]) as wanted (node_id, field)
 cross join lateral (
-    select * from ledger.field_write where binding_id = $1 and node_id = wanted.node_id and field = wanted.field offset 0) w
-where position <= $4 and action <> 'unlink'
+    select * from ledger.field_write
+    where binding_id = :binding_id and node_id = wanted.node_id and field = wanted.field offset 0) w
+where position <= :until and action <> 'unlink'
 order by position, branch_position;
 
 -- name: claimed_ends

@@ -1,6 +1,6 @@
 -- name: compare_heads
--- The head of the log of URL $1 and branch $2, and the state of each known head in $3 to $5. One statement reads both,
--- so they come from the same server. The rule for `abandoned` is that of the view open_loss. A standby may only be late.
+-- The head of a log, and the state of each known head. One statement reads both, so they come from the same server. The
+-- rule for `abandoned` is that of the view open_loss. A standby may only be late.
 select b.head_position, b.head_hash, clock_timestamp() as seen_at, pg_is_in_recovery() as is_standby,
        (select ledger_id::text from ledger.installation) as ledger_id,
        (select applied_at from ledger.schema_migration order by version limit 1) as created_at,
@@ -15,15 +15,15 @@ select b.head_position, b.head_hash, clock_timestamp() as seen_at, pg_is_in_reco
                then 'abandoned'
                else 'lost'
            end
-           from unnest($3::bigint[], $4::bytea[], $5::timestamptz[])
+           from unnest(:positions::bigint[], :hashes::bytea[], :seen_times::timestamptz[])
                with ordinality as known (position, hash, seen_at, number)
            order by known.number
        ) as states
-from (select) one_row left join ledger.binding b on (b.url, b.branch) = ($1, $2);
+from (select) one_row left join ledger.binding b on (b.url, b.branch) = (:url, :branch);
 
 -- name: report_lost_head
 -- action: report the lost events
-select ledger.report_lost_head($1, $2, $3, $4, $5, $6);
+select ledger.report_lost_head(:url, :branch, :position, :hash, :seen_at, :origin);
 
 -- name: open_losses
 -- The reported heads that nobody has abandoned, with the highest of each binding first.

@@ -173,14 +173,14 @@ cross join lateral (
 ) o;
 
 -- name: ownership_before_delete
--- The ownership that the deleted nodes $2 had last: in binding $1, or else in its default branch $3 up to position $4.
+-- The ownership that some deleted nodes had last: in the binding, or else in its default branch.
 select o.node_id, is_empty, to_json(o) as document
-from unnest($2::text[]) as wanted (node_id)
+from unnest(:node_ids::text[]) as wanted (node_id)
 cross join lateral (
     select * from ledger.ownership
-    where node_id = wanted.node_id and not is_empty and binding_id in ($1, $3)
-      and (binding_id = $1 or from_position <= $4)
-    order by binding_id = $1 desc, from_position desc limit 1
+    where node_id = wanted.node_id and not is_empty and binding_id in (:binding_id, :base_id)
+      and (binding_id = :binding_id or from_position <= :base_position)
+    order by binding_id = :binding_id desc, from_position desc limit 1
 ) o;
 
 -- name: former_values
@@ -280,17 +280,18 @@ where exists (select from ledger.ownership where binding_id = b.id and to_positi
   and not b.is_dormant and not exists (select from ledger.finished_branch where binding_id = b.id offset 0);
 
 -- name: count_claimed_values
--- The number of values that each source claims in binding $1, by kind, field and owner, and by whether they differ from
--- the owner's. $3 selects one kind, and $4 the objects with a conflict. Claims are canonical JSON, so equal values have
--- equal texts. As in list_claimed_values, a conflict is left out if the default branch $2 has the same one.
+-- The number of values that each source claims, by kind, field and owner, and by whether they differ from the owner's.
+-- Claims are canonical JSON, so equal values have equal texts. As in list_claimed_values, a conflict is left out if the
+-- default branch has the same one.
 with of_kind as not materialized (
-    select * from ledger.ownership where binding_id = $1 and to_position is null and ($3::text is null or kind = $3)
+    select * from ledger.ownership
+    where binding_id = :binding_id and to_position is null and (:kind::text is null or kind = :kind)
 ),
 -- With an `or`, a generic plan could not use the index of conflicts.
 present as not materialized (
-    select * from of_kind where $4 and has_conflict
+    select * from of_kind where :only_conflicts and has_conflict
     union all
-    select * from of_kind where not $4
+    select * from of_kind where not :only_conflicts
 ),
 -- Most objects have one source, and their claims need not be taken apart.
 shared as materialized (
@@ -319,22 +320,23 @@ select kind, field, owner, source, coalesce(value <> owner_value, false) as diff
 from unowned u
 where owner_value is null or value = owner_value or not exists (
     select from ledger.ownership base
-    where base.binding_id = $2 and base.node_id = u.node_id and base.to_position is null
+    where base.binding_id = :base_id and base.node_id = u.node_id and base.to_position is null
       and base.owners ->> u.field = u.owner
       and (base.claims -> u.owner -> u.part -> u.field)::text = u.owner_value
       and (base.claims -> u.source -> u.part -> u.field)::text = u.value)
 group by 1, 2, 3, 4, 5, choice;
 
 -- name: list_claimed_values
--- One page of the values that count_claimed_values has counted. $3 to $6 and $10 are the columns of the wanted rows of
--- its result, and $7 says whether those differ from the owner's.
+-- One page of the values that count_claimed_values has counted. The arrays are the columns of the wanted rows of its
+-- result.
 with present as not materialized (
-    select * from ledger.ownership where binding_id = $1 and to_position is null and $7 and has_conflict
+    select * from ledger.ownership where binding_id = :binding_id and to_position is null and :differs and has_conflict
     union all
-    select * from ledger.ownership where binding_id = $1 and to_position is null and not $7
+    select * from ledger.ownership where binding_id = :binding_id and to_position is null and not :differs
 )
 select o.node_id, wanted.field, wanted.source
-from unnest($3::text[], $4::text[], $5::text[], $6::text[], $10::text[]) as wanted (kind, field, owner, source, choice)
+from unnest(:kinds::text[], :fields::text[], :owners::text[], :sources::text[], :choices::text[])
+    as wanted (kind, field, owner, source, choice)
 join present o on o.kind = wanted.kind and o.owners ->> wanted.field = wanted.owner
 left join ledger.node n on (n.binding_id, n.node_id) = (o.binding_id, o.node_id)
 where o.resolved -> wanted.field ->> wanted.source is not distinct from wanted.choice
@@ -344,29 +346,31 @@ where o.resolved -> wanted.field ->> wanted.source is not distinct from wanted.c
           select (o.claims -> wanted.source -> part.name -> wanted.field)::text as value,
                  (o.claims -> wanted.owner -> part.name -> wanted.field)::text as owner_value
       ) claimed
-      where claimed.value <> 'null' and (claimed.value <> claimed.owner_value) = $7
+      where claimed.value <> 'null' and (claimed.value <> claimed.owner_value) = :differs
         and ((o.claims -> wanted.source -> 'unstated')::jsonb ? wanted.field) is not true
-        and not ($7 and exists (
+        and not (:differs and exists (
             select from ledger.ownership base
-            where base.binding_id = $2 and base.node_id = o.node_id and base.to_position is null
+            where base.binding_id = :base_id and base.node_id = o.node_id and base.to_position is null
               and base.owners ->> wanted.field = wanted.owner
               and (base.claims -> wanted.owner -> part.name -> wanted.field)::text = claimed.owner_value
               and (base.claims -> wanted.source -> part.name -> wanted.field)::text = claimed.value))))
 order by o.kind collate "C", wanted.field collate "C", n.name, o.node_id, wanted.source
-offset $8 limit $9;
+offset :offset limit :limit;
 
 -- name: record_choices
 -- action: resolve the conflicts
 select ledger.record_choices($1, $2);
 
 -- name: taken_fields
--- The fields of node $2 whose owner at position $3 took them from a source that still claimed a value. The versions
--- that a branch has follow those of the default branch $4, up to its position $5.
+-- The fields of a node whose owner at a position took them from a source that still claimed a value. The versions that
+-- a branch has follow those of the default branch.
 with version as (
     select claims, owners, lag(owners) over in_order as previous_owners, row_number() over in_order as number
     from ledger.ownership
-    where node_id = $2 and (binding_id = $1 and from_position <= $3 or binding_id = $4 and from_position <= $5)
-    window in_order as (order by binding_id = $1, from_position)
+    where node_id = :node_id
+      and (binding_id = :binding_id and from_position <= :position
+           or binding_id = :base_id and from_position <= :base_position)
+    window in_order as (order by binding_id = :binding_id, from_position)
 ),
 last_change as (
     select distinct on (f.key) f.key as field, v.claims -> (v.previous_owners ->> f.key) as loser

@@ -1,6 +1,6 @@
 -- name: store_plan
 -- action: store the plan
-select ledger.store_plan($1, $2, $3, $4, $5, convert_from($6, 'UTF8'));
+select ledger.store_plan(:checksum, :body, :lines, :object_keys, :coverage, convert_from(:claims, 'UTF8'));
 
 -- name: plan
 -- The checksummed part of a plan's manifest.
@@ -39,7 +39,7 @@ order by c.ordinal;
 
 -- name: store_artifact
 -- action: store the manifest
-select ledger.store_artifact($1, $2, $3, $4, $5, $6, $7);
+select ledger.store_artifact(:binding_id, :run_id, :plan_checksum, :source, :manifest, :artifact_digest, :is_partial);
 
 -- name: artifact
 -- The manifest of a run, as it was verified.

@@ -19,16 +19,18 @@ from (
 order by position;
 
 -- name: is_server_change_repaired
--- Whether the source with the names $2 has applied a repair of change number $3, which is at position $4. For a source
--- that is newer than the change, the repair of any source counts.
+-- Whether a source has applied a repair of a change, under any of its names. For a source that is newer than the
+-- change, the repair of any source counts.
 select exists (
     select from ledger.effective_event e
     join ledger.artifact a on (a.binding_id, a.run_id) = (e.log_binding_id, e.run_id)
     join ledger.plan p on p.checksum = a.plan_checksum
-    where e.binding_id = $1 and e.kind = 'run.applied' and e.position > $4
-      and p.body::jsonb -> 'server' @> jsonb_build_object('changes', $3::integer, 'is_repair', true)
-      and (a.source = any($2::text[]) or not exists (
-          select from ledger.inbox where binding_id = $1 and kind = 'commit' and source = any($2) and position < $4)));
+    where e.binding_id = :binding_id and e.kind = 'run.applied' and e.position > :change_position
+      and p.body::jsonb -> 'server' @> jsonb_build_object('changes', :change_number::integer, 'is_repair', true)
+      and (a.source = any(:source_names::text[]) or not exists (
+          select from ledger.inbox
+          where binding_id = :binding_id and kind = 'commit' and source = any(:source_names)
+            and position < :change_position)));
 
 -- name: is_url_in_use
 select exists (
@@ -69,22 +71,24 @@ select node_id, deleted_position,
 from ledger.node where binding_id = $1 and deleted_position <= $2;
 
 -- name: replaced_values
--- The attributes that source $2 has changed directly after position $3 and up to $4, with the values that they had.
--- Only values that the ledger wrote count. Any other may be Infrahub's own spelling of the new one.
+-- The attributes that a source has changed directly in a period, with the values that they had. Only values that the
+-- ledger wrote count. Any other may be Infrahub's own spelling of the new one.
 select w.node_id, w.field, w.old
 from (
     select distinct e.body::json ->> 'node_id' as node_id
     from ledger.artifact a join ledger.event e using (binding_id, run_id)
-    where a.binding_id = $1 and a.source = $2 and e.kind = 'operation.applied' and e.position > $3 and e.position <= $4
+    where a.binding_id = :binding_id and a.source = :source and e.kind = 'operation.applied' and e.position > :after
+      and e.position <= :until
     order by 1 limit 1000
 ) written
 cross join lateral (
     select distinct on (field) * from ledger.field_write
-    where binding_id = $1 and node_id = written.node_id and position > $3 and position <= $4
+    where binding_id = :binding_id and node_id = written.node_id and position > :after and position <= :until
     order by field, position
 ) w
 where w.confirmed and w.action = 'update' and w.branch_position = 0 and w.peer_ids is null
   and w.new not in ('null', w.old)
   and exists (
       select from ledger.field_write
-      where binding_id = $1 and node_id = w.node_id and field = w.field and position < w.position and new = w.old);
+      where binding_id = :binding_id and node_id = w.node_id and field = w.field and position < w.position
+        and new = w.old);

@@ -1,7 +1,7 @@
 -- name: create_api_token
 -- action: create the token
 -- Create a token and return its expiry time.
-select ledger.create_api_token($1, $2, $3, $4, $5, $6, $7);
+select ledger.create_api_token(:token_id, :name, :role, :digest, :seconds, :sources, :actor);
 
 -- name: revoke_api_token
 -- action: revoke the token
@@ -37,7 +37,7 @@ select distinct name, subject from ledger.api_token where subject is not null;
 -- name: sign_in
 -- action: record the sign-in
 -- Store the token of a person who has signed in.
-select ledger.sign_in($1, $2, $3, $4, $5, $6);
+select ledger.sign_in(:token_id, :digest, :name, :subject, :roles, :seconds);
 
 -- name: can_sign_in
 -- Whether this login can issue such tokens.
@@ -45,8 +45,8 @@ select pg_has_role('ledger_sign_in', 'usage');
 
 -- name: begin_session
 -- action: begin the session
--- Exchange the whole token $1 for a session.
-select ledger.begin_session($1, $2, $3, $4);
+-- Exchange a whole token for a session.
+select ledger.begin_session(:parent_token, :token_id, :digest, :seconds);
 
 -- name: end_session
 -- action: end the session

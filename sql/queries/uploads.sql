@@ -1,5 +1,5 @@
 -- name: store_upload
-select ledger.store_upload($1, $2, $3, $4, $5);
+select ledger.store_upload(:digest, :token_id, :body, :paths, :contents);
 
 -- name: remove_upload
 select ledger.remove_upload($1, $2);

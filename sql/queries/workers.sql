@@ -1,7 +1,7 @@
 -- name: send_heartbeat
 -- action: send the worker heartbeat
 -- Record a heartbeat.
-select ledger.worker_beat($1, $2, $3, $4);
+select ledger.worker_beat(:worker_id, :host, :serves, :ttl);
 
 -- name: remove_worker
 -- action: unregister the worker
@@ -21,7 +21,7 @@ select version, outbox, locked_until > clock_timestamp() from ledger.receiver wh
 
 -- name: save_outbox
 -- action: save the outbox of notifications
-select ledger.save_outbox($1, $2, $3, $4);
+select ledger.save_outbox(:receiver, :version, :outbox, :lock_seconds);
 
 -- name: live_workers
 -- Workers with a current heartbeat.
@@ -31,22 +31,22 @@ from ledger.worker where expires_at >= clock_timestamp() order by worker_id;
 -- name: claim_relay
 -- action: claim the relay
 -- Claim the relay of a binding and topic.
-select epoch, "position", hash from ledger.claim_relay($1, $2, $3, $4);
+select epoch, "position", hash from ledger.claim_relay(:binding_id, :topic, :owner, :ttl);
 
 -- name: advance_relay
 -- action: advance the relay cursor
 -- Move the cursor and renew the claim.
-select ledger.advance_relay($1, $2, $3, $4, $5, $6, $7);
+select ledger.advance_relay(:binding_id, :topic, :owner, :epoch, :position, :hash, :ttl);
 
 -- name: set_relay_topic
 -- action: record the relay's topic
 -- Record the topic's id, and reset the cursor if the id has changed.
-select "position", hash from ledger.set_relay_topic($1, $2, $3, $4, $5);
+select "position", hash from ledger.set_relay_topic(:binding_id, :topic, :owner, :epoch, :topic_id);
 
 -- name: release_relay
 -- action: release the relay
 -- Release the claim.
-select ledger.release_relay($1, $2, $3, $4);
+select ledger.release_relay(:binding_id, :topic, :owner, :epoch);
 
 -- name: binding_states
 -- The gauges of each binding but the finished branches. The cost does not depend on the size of the log.

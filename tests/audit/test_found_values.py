@@ -122,7 +122,7 @@ async def test_state_needs_no_query_for_each_object(net: Network, monkeypatch: p
     queries: list[str] = []
     fetch_all = Session.fetch_all
 
-    async def record(session: Session, name: str, *arguments: Any, **options: Any) -> Any:
+    async def record(session: Session, name: str, /, *arguments: Any, **options: Any) -> Any:
         queries.append(name)
         return await fetch_all(session, name, *arguments, **options)
 

@@ -5,7 +5,7 @@ from collections.abc import Set as AbstractSet
 
 import pytest
 
-from ledger.database.connections import get_query, get_sql_dir
+from ledger.database.queries import get_query, get_sql_dir
 from ledger.events.catalog import EVENT_KINDS, OUTCOME_KINDS, START_KINDS, TERMINAL_KINDS, EventKind
 from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import APPROVAL_KINDS

@@ -21,8 +21,9 @@ from ledger.audit.integrity.keys import load_public_key
 from ledger.audit.integrity.projections import verify_projections
 from ledger.audit.integrity.verify import verify_binding
 from ledger.core.trigger_reasons import split_reasons
-from ledger.database.connections import get_sql_dir, load_migrations
+from ledger.database.connections import load_migrations
 from ledger.database.migrate import migrate
+from ledger.database.queries import get_sql_dir
 from ledger.events.bodies.approvals import ApprovalRequested
 from ledger.events.catalog import EVENT_KINDS
 from ledger.lifecycle.run import Run

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from consumers.writer.lease import LeaseExpiringError
-from ledger.database.connections import get_sql_dir
 from ledger.database.migrate import migrate
+from ledger.database.queries import get_sql_dir
 from ledger.events.bodies.operations import WRITER_CANCELLED, WRITER_DIED
 from ledger.infrahub.errors import OutcomeUnknownError, PeerAmbiguousError, PeerNotFoundError, StaleDestinationIdError
 from ledger.lifecycle.failure_causes import FailureCause

@@ -4,7 +4,8 @@ from typing import Any
 
 import pytest
 
-from ledger.database.connections import Record, Session, get_query
+from ledger.database.connections import Record, Session
+from ledger.database.queries import get_query
 from ledger.plan.canonical import object_key
 from tests.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
@@ -100,10 +101,10 @@ async def test_links_to_a_large_cascade_are_found_in_parts_and_removed_once(
     fetch_all = Session.fetch_all
     peer_counts = []
 
-    async def count_peers(session: Session, name: str, *arguments: Any) -> list[Record]:
-        if "peer_ids && $2" in get_query(name):
-            peer_counts.append(len(arguments[1]))
-        return await fetch_all(session, name, *arguments)
+    async def count_peers(session: Session, name: str, /, *numbered: Any, **named: Any) -> list[Record]:
+        if "peer_ids && :peer_ids" in get_query(name):
+            peer_counts.append(len(named["peer_ids"]))
+        return await fetch_all(session, name, *numbered, **named)
 
     monkeypatch.setattr(Session, "fetch_all", count_peers)
     names = [f"t{number:03}" for number in range(120)]

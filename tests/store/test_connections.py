@@ -15,7 +15,7 @@ from ledger.app.context import redact_dsn
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError
 from ledger.core.exit_codes import ExitCode
-from ledger.database.connections import PooledSession, Timeouts, get_sql_dir, parse_hosts, transaction
+from ledger.database.connections import PooledSession, Timeouts, parse_hosts, transaction
 from ledger.database.errors import (
     LedgerPermissionError,
     LedgerSetupError,
@@ -25,6 +25,7 @@ from ledger.database.errors import (
     translate_errors,
 )
 from ledger.database.log import InFlight, Lease
+from ledger.database.queries import get_sql_dir
 from ledger.store.ledger import Ledger
 from tests.store.sql import rolled_back
 from tests.support.ledgers.store import (

@@ -10,10 +10,11 @@ from typing import Any
 
 import pytest
 
-from ledger.database.connections import BASE_VERSION, get_sql_dir
+from ledger.database.connections import BASE_VERSION
 from ledger.database.errors import LedgerPermissionError, LedgerSetupError, StoreError
 from ledger.database.log import Lease
 from ledger.database.migrate import get_schema_state, migrate, set_role_passwords
+from ledger.database.queries import get_sql_dir
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import applied, assert_chain_intact, connection_to, open_writer
 from tests.support.servers.postgres import PASSWORD, PostgresServer, get_binaries
