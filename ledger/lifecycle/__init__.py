@@ -8,4 +8,5 @@ The models and rules in this package do not use the database. These are the main
 - ``approvals`` tracks a run's request for approval, and ``proposals`` tracks a run's Proposed Change in Infrahub.
 - ``held_changes`` lets a later sync recognise changes that are waiting for approval or were rejected.
 - ``retries`` decides when a sync retries a failed write.
+- ``sync_status`` defines the status of a sync, and ``sync_health`` derives its state from its last pass and its runs.
 """

@@ -3,7 +3,7 @@
 from typing import get_args
 
 from ledger.app.worker.monitoring import METRICS, PREFIX
-from ledger.store.syncs import SyncState
+from ledger.lifecycle.sync_status import SyncState
 from scripts.paths import ROOT
 
 PAGE = ROOT / "docs/reference/metrics.md"

@@ -35,8 +35,8 @@ from ledger.audit.integrity.results import VerifyReport
 from ledger.cli.output import write_stream_header
 from ledger.core.principal import Principal
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncStatus
 from ledger.review import document
-from ledger.store.syncs import SyncStatus
 from producers.planner.result import Plan
 from scripts.docs import openapi
 from scripts.paths import ROOT

@@ -11,7 +11,7 @@ from ledger.app.settings import SyncSettings
 from ledger.app.sync.status import get_sync
 from ledger.app.worker.scheduler import run_pass
 from ledger.core.exit_codes import ExitCode
-from ledger.store.syncs import SyncStatus
+from ledger.lifecycle.sync_status import SyncStatus
 from tests.support.harness.cli import CommandLine, reviewed
 from tests.support.harness.network import Network, cli
 

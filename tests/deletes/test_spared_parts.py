@@ -14,7 +14,7 @@ from ledger.app.sync.passes import SyncResult
 from ledger.app.sync.status import get_sync
 from ledger.app.worker.scheduler import run_pass
 from ledger.core.exit_codes import ExitCode
-from ledger.store.syncs import SyncStatus
+from ledger.lifecycle.sync_status import SyncStatus
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, PRUNE, Network, cli
 from tests.support.plans.planning import entry, mapped, write_config

@@ -29,9 +29,9 @@ from typing import Any, NamedTuple
 from ledger.audit.history.found_values import FoundHistory
 from ledger.audit.history.object_history import Blame
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncStatus
 from ledger.plan.records import list_references
 from ledger.plan.split import find_reachable
-from ledger.store.syncs import SyncStatus
 from tests.fuzz.inventory import CABLE, DEVICE, ENDS, IDS_PER_SITE, KINDS, LISTS, PARENT_LINKS
 from tests.fuzz.manual_work import ManualWork
 from tests.fuzz.nodes import (

@@ -23,9 +23,9 @@ from ledger.app.worker.notifications.notifier import Notifier
 from ledger.app.worker.notifications.outbox import RunFailure
 from ledger.app.worker.notifications.upgrade import upgrade_outbox
 from ledger.database.migrate import migrate
+from ledger.lifecycle.sync_status import PassSummary, SyncTarget
 from ledger.plan.report import UnmappedColumn, UnmappedValues
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import PassSummary, SyncTarget
 from scripts.paths import ROOT
 from tests.formats.archives import get_archive, unpack
 from tests.formats.test_formats import restore_ledger

@@ -18,9 +18,9 @@ from ledger.app.tokens import Role
 from ledger.app.worker.notifications.notifier import Notifier
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.run_state import RunState
+from ledger.lifecycle.sync_status import PassSummary, SyncTarget
 from ledger.plan.report import UnmappedColumn, UnmappedValues
 from ledger.store.runs import RunFilter
-from ledger.store.syncs import PassSummary, SyncTarget
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, SYNC
 from tests.support.harness.installation import Installation

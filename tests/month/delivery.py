@@ -25,8 +25,8 @@ from ledger.database.errors import LedgerUnavailableError
 from ledger.events.commit import Policy
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncStatus
 from ledger.plan.coverage import CoverageLine
-from ledger.store.syncs import SyncStatus
 from producers import run_directory
 from producers.planner.result import Plan
 from tests.month.database import Database, Outage

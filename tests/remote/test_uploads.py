@@ -29,11 +29,11 @@ from ledger.core.errors import RefusalError
 from ledger.core.principal import Principal
 from ledger.events.commit import PlanCommit, commit_id
 from ledger.kafka.messages import encode_commit
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.files import MANIFEST_FILE, OPERATIONS_FILE
 from ledger.plan.manifest import plan_checksum
 from ledger.store.inbox import MessageLocation
-from ledger.store.syncs import SyncTarget
 from producers.commit import read_run_files
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation

@@ -31,7 +31,7 @@ from ledger import Application
 from ledger.app.context import Context
 from ledger.app.sync.status import list_syncs
 from ledger.lifecycle.run import Run
-from ledger.store.syncs import SyncStatus
+from ledger.lifecycle.sync_status import SyncStatus
 from scripts.servers.sandbox.model.records import Node
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.sheets import KEEP, PRUNE

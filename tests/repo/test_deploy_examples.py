@@ -18,7 +18,7 @@ from ledger.app.settings import PREFIX, Settings, load_settings
 from ledger.app.worker import monitoring
 from ledger.cli.main import main
 from ledger.core.exit_codes import ExitCode
-from ledger.store.syncs import SyncState
+from ledger.lifecycle.sync_status import SyncState
 from scripts.paths import ROOT
 
 FOLDER = ROOT / "examples/deploy"

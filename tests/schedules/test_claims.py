@@ -8,8 +8,8 @@ import pytest
 
 from ledger.core.principal import SCHEDULER, Principal
 from ledger.core.trigger_reasons import join_reasons, split_reasons
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncTarget
 from tests.support.ledgers.store import connection_to
 
 PAST, FUTURE = datetime(2000, 1, 1, tzinfo=UTC), datetime(2999, 1, 1, tzinfo=UTC)

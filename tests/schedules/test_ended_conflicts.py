@@ -11,7 +11,7 @@ import pytest
 from ledger import Application, PlanOptions, load_settings
 from ledger.app.context import Context
 from ledger.app.sync.status import get_sync
-from ledger.store.syncs import OpenProblem
+from ledger.lifecycle.sync_status import OpenProblem
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine
 from tests.support.harness.installation import Installation
 from tests.support.harness.metrics import read_metric

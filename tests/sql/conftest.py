@@ -20,8 +20,8 @@ import asyncpg
 import pytest
 
 from ledger.events.commit import Policy
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncTarget
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import open_branch

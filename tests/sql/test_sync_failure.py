@@ -7,7 +7,7 @@ import pytest
 
 from ledger.app.sync.schedules import record_failure
 from ledger.core.errors import ApplyLedgerError, UnavailableError
-from ledger.store.syncs import SyncTarget
+from ledger.lifecycle.sync_status import SyncTarget
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation
 from tests.support.ledgers.store import connection_to

@@ -14,8 +14,8 @@ from ledger.app.sync.schedules import pause_sync, trigger_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.errors import ApplyLedgerError
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncStatus
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncStatus
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.sql.test_reference import DAILY, QUERIES
 from tests.support.harness.cli import TOKEN, make_tags

@@ -16,10 +16,10 @@ from ledger.app.settings import DestinationSettings, Settings
 from ledger.app.tokens import Role, generate_token
 from ledger.core.errors import UnavailableError
 from ledger.events.commit import Policy
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.store.inbox import InboxQueries
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunQueries
-from ledger.store.syncs import SyncTarget
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served, served

@@ -10,8 +10,8 @@ import pytest
 import pytest_asyncio
 
 from ledger.app.tokens import Role
+from ledger.lifecycle.sync_status import OpenProblem, SyncTarget
 from ledger.plan.claims import ClaimChange
-from ledger.store.syncs import OpenProblem, SyncTarget
 from tests.projections.tags import RED, Tags, claim, enrich
 from tests.support.ledgers.recorded_runs import BINDING, recorder
 from tests.support.servers.postgres import PostgresServer

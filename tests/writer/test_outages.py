@@ -8,8 +8,8 @@ import pytest
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
 from ledger.events.commit import Policy
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.plan.model import PlannedOperation
-from ledger.store.syncs import SyncTarget
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.fakes.scripted_destination import unknown
 from tests.support.harness.lab import SCHEMA, Lab

@@ -22,11 +22,11 @@ from ledger.events.bodies.ownership import ChosenValue, ConflictResolved
 from ledger.events.bodies.policy import Precedence
 from ledger.events.commit import SourceName
 from ledger.lifecycle.proposals import BRANCH_PREFIX
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.ownership.disputes import collect_disputed_values, has_same_dispute
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.describe import escape_name, format_object
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncTarget
 
 MAX_CHOICES = 500
 """The number of conflicts that one decision can resolve. They must fit into one event."""

@@ -17,9 +17,9 @@ from ledger.database.errors import HEAD_MOVED, StoreError
 from ledger.database.log import BindingRow
 from ledger.events.bodies.ownership import OwnershipTransferred
 from ledger.events.envelope import new_event
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.ownership.rules import Ownership
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncTarget
 
 
 class Transfer(BaseModel):

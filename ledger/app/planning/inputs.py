@@ -22,7 +22,7 @@ from ledger.core.binding import normalise_url
 from ledger.core.errors import ConfigurationError, UsageError
 from ledger.events.commit import SourceName
 from ledger.infrahub.settings import InfrahubSettings
-from ledger.store.syncs import SyncTarget
+from ledger.lifecycle.sync_status import SyncTarget
 from producers.config.model import LoadedConfiguration
 from producers.config.settings import resolve_file_token
 from producers.config_loader import load_configuration

@@ -16,13 +16,13 @@ from ledger.events.commit import PlanCommit, SourceName
 from ledger.infrahub.branches import Branch
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import PassSummary, SyncTarget
 from ledger.ownership.former_values import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact
 from ledger.plan.report import Problem
 from ledger.review.context import ReviewContext
-from ledger.store.syncs import PassSummary, SyncTarget
 from producers.planner.request import LedgerState
 
 

@@ -33,13 +33,13 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.commit import PlanCommit
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.ownership.former_values import FormerValue, RowName
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.manifest import PlanManifest
 from ledger.plan.read import PlanArtifact, RawPlanArtifact, parse_artifact
 from ledger.projections.ownership_table import StoredOwnership
 from ledger.review.context import ReviewContext
-from ledger.store.syncs import SyncTarget
 from producers.commit import read_run_files
 from producers.planner.request import LedgerState, PastWrites
 

@@ -44,12 +44,13 @@ from ledger.database.errors import (
 from ledger.database.log import BindingQueries, BindingRow
 from ledger.events.commit import PlanCommit, Policy, PolicyChanges
 from ledger.events.run_state import RunState
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
 from ledger.store import inbox
 from ledger.store.freezes import FreezeQueries
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunQueries
-from ledger.store.syncs import SyncQueries, SyncTarget
+from ledger.store.syncs import SyncQueries
 from producers.commit import build_commit
 from producers.config.settings import BRANCH_VARIABLE
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from ledger.app.context import Context, ledger_exists
 from ledger.app.settings import SyncSettings
 from ledger.core.errors import ConfigurationError, NotFoundError
-from ledger.store.syncs import SyncStatus
+from ledger.lifecycle.sync_status import SyncStatus
 
 
 async def list_syncs(context: Context) -> Sequence[SyncStatus]:

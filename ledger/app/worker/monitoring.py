@@ -26,9 +26,9 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.lifecycle.run import STORED_STATUSES
+from ledger.lifecycle.sync_status import SyncState
 from ledger.store.ledger import Ledger
 from ledger.store.runs import COUNTED_OUTCOMES, RunFilter, RunTotals
-from ledger.store.syncs import SyncState
 from ledger.store.workers import BindingState
 
 _log = structlog.get_logger(__name__)

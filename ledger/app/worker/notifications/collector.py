@@ -32,10 +32,10 @@ from ledger.events.catalog import EVENT_KINDS, EventKind
 from ledger.events.envelope import StoredEvent
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncStatus, SyncTarget
 from ledger.plan.errors import STALE_CODES, OwnershipConflictError
 from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncStatus, SyncTarget
 
 _SETTLED_STATES = ("in_sync", "problems", "rejected")
 """The states of a sync whose last pass has succeeded, and has left nothing to be written later."""

@@ -16,9 +16,9 @@ from ledger.events.run_state import RUN_STATES, RunState
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.proposals import Proposal
 from ledger.lifecycle.run import Run
+from ledger.lifecycle.sync_status import SyncStatus
 from ledger.plan.report import Problem, UnmappedColumn, format_update_command
 from ledger.store.ownership import ObjectConflict
-from ledger.store.syncs import SyncStatus
 
 _MAX_LISTED_CONFLICTS = 5
 _MAX_LISTED_COLUMNS = 10

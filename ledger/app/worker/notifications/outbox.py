@@ -13,9 +13,9 @@ from typing import Any, Literal, NamedTuple
 from pydantic import BaseModel, field_serializer, field_validator
 
 from ledger.app.settings import Subject
+from ledger.lifecycle.sync_status import SyncStatus, SyncTarget
 from ledger.plan.report import UnmappedColumn
 from ledger.store.ownership import ObjectConflict
-from ledger.store.syncs import SyncStatus, SyncTarget
 
 NEVER = datetime.fromtimestamp(0, UTC)
 """Stands for the last success of a sync that has had none."""

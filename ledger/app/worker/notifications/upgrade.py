@@ -20,8 +20,8 @@ from ledger.app.worker.notifications.outbox import (
     SyncRecord,
     hash_conflict,
 )
+from ledger.lifecycle.sync_status import SyncStatus, SyncTarget
 from ledger.store.ledger import Ledger
-from ledger.store.syncs import SyncStatus, SyncTarget
 
 _REVIEW_PATH = re.compile(r"/bindings/(\d+)/runs/(.+)/review")
 _REFUSAL = re.compile(r" with (.+)")
