@@ -21,6 +21,7 @@ from ledger.events.bodies.operations import (
     WriteObserved,
 )
 from ledger.events.loaded import LoadedEvent, PlanLines
+from ledger.lifecycle.credits import list_credits
 from ledger.lifecycle.run import OUTCOME_BY_EFFECT, Run
 from ledger.lifecycle.run_fold import apply_event, build_failure
 from ledger.plan.describe import format_name
@@ -111,6 +112,9 @@ def encode_runs(runs: Iterable[Run]) -> str:
         columns["status"] = run.stored_status
         columns |= {"actor_proof": run.committer.proof, "actor_via": run.committer.via}
         columns["approval_reason"] = run.approval_reason
+        credited = list_credits(run)
+        columns["people"] = [credit.principal.name for credit in credited]
+        columns["reasons"] = [credit.reason for credit in credited]
         if approver := run.approver:
             columns |= {"approver_proof": approver.proof, "approver_via": approver.via}
         if releaser := run.releaser:

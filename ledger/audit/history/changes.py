@@ -59,11 +59,10 @@ class ChangeFilter:
 
     Attributes:
         start, end: The first and the last position or time.
-        actor: The name of a run's committer, approver, releaser or resumer, proven or claimed, of a user of its
+        actor: The name of a person who is behind a run or has resumed it, proven or claimed, of a user of its
             source, or of the person who chose a value in a conflict. See ``find_person`` for its forms.
         selector: The object. Changes to its components are included.
-        reason: Whole words in the reason of a run, of its approval, of a resumption or of a choice, or in a source's
-            message, from ``parse_reason``.
+        reason: Whole words in the reason of such a person, or in a source's message, from ``parse_reason``.
     """
 
     start: Bound | None = None

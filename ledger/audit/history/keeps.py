@@ -34,9 +34,7 @@ class KeepDecision(View):
 
     def is_selected(self, selection: Selection) -> bool:
         """Return whether the decision has the selected period, source, person and reason."""
-        is_in_period = selection.includes_position(self.position)
-        has_person = selection.includes_run(self.source, self.decision.principal)
-        return is_in_period and has_person and selection.includes_reason(self.decision.reason)
+        return selection.includes_position(self.position) and selection.includes_acts(self.source, [self.decision])
 
 
 class KeptObject(View):

@@ -165,6 +165,10 @@ class HistoryEntry(Maskable):
     )
     changes: dict[str, ValueChange]
 
+    def locate_run(self, binding_id: int) -> LoggedRun:
+        """Return the entry's run, given the binding in whose history the entry is."""
+        return LoggedRun(self.merge.branch_binding_id if self.merge else binding_id, self.run_id)
+
     def mask(self) -> Self:
         """Return a copy with secrets masked."""
         changes = {}
@@ -635,7 +639,7 @@ async def _add_choices(ledger: Ledger, binding_id: int, entries: Mapping[str, Ma
         for entry in own_entries.values():
             if entry.action not in ("create", "update"):
                 continue
-            run = LoggedRun(entry.merge.branch_binding_id if entry.merge else binding_id, entry.run_id)
+            run = entry.locate_run(binding_id)
             for field, change in entry.changes.items():
                 entries_by_write[WrittenField(run, node_key, field, tuple(change.peer_ids or ()))].append(entry)
 

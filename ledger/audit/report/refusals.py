@@ -73,11 +73,9 @@ async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
             if event.run_id not in runs:
                 raise build_missing_row_error(f"run {event.run_id}")
             run, body = runs[event.run_id], parse_body(event)
-            people, reasons = [run.committer, run.approver, run.releaser], [run.reason, run.approval_reason]
-            if isinstance(body, PlanDecided | PlanRefused):  # Who rejected the plan, or tried to resume the run.
-                people.append(body.principal)
-                reasons.append(body.reason)
-            if not selection.includes_run(run.source, *people) or not selection.includes_reason(*reasons):
+            # Who rejected the plan, or tried to resume the run.
+            later = [body] if isinstance(body, PlanDecided | PlanRefused) else []
+            if not selection.includes_run(run, later):
                 continue
             if isinstance(body, PlanRefused):
                 refusals.append(_describe_refusal(event, run, body))
@@ -127,11 +125,7 @@ async def list_refused_writes(ledger: Ledger, selection: Selection) -> list[Refu
             raise build_missing_row_error(f"run {attempt.run_id}")
         run = runs[attempt.log_id, attempt.run_id]
         resumption = find_resumption(starts[attempt.logged_run], attempt.branch_position or attempt.position)
-        people, reasons = [run.committer, run.approver, run.releaser], [run.reason, run.approval_reason]
-        if resumption is not None:
-            people.append(resumption.principal)
-            reasons.append(resumption.reason)
-        if selection.includes_run(run.source, *people) and selection.includes_reason(*reasons):
+        if selection.includes_run(run, [resumption] if resumption else []):
             message = strip_doubt(await _read_message(ledger, attempt, run))
             writes.append(RefusedWrite(attempt, run, message, resumption))
     return writes

@@ -46,6 +46,7 @@ from ledger.events.catalog import EventKind
 from ledger.events.envelope import StoredEvent
 from ledger.events.loaded import parse_body
 from ledger.lifecycle.approval_rules import get_exempt_kinds
+from ledger.lifecycle.credits import list_credits
 from ledger.lifecycle.policy_comparison import list_weaker_settings
 from ledger.lifecycle.run import Run
 from ledger.plan.claims import ClaimChange
@@ -283,10 +284,10 @@ class Summary:
             guards = [hold for hold in holds if hold.cause != "approval_rule" and not hold.is_guess]
             if guards:
                 self.released_guards.append(ReleasedGuards(run, guards, grant.at, grant.reason))
-        roles = [("committer", run.committer), ("approver", run.approver), ("acceptor", run.releaser)]
-        roles += [("resumer", resumer) for resumer in dict.fromkeys(resumers)]
-        for role, principal in roles:
-            if principal is not None and not principal.is_proven:
+        roles = [(credit.role, credit.principal) for credit in list_credits(run)]
+        roles += [("resumer", resumer) for resumer in resumers]
+        for role, principal in dict.fromkeys(roles):
+            if not principal.is_proven:
                 self.unverified_names[principal, role] += 1
 
 
@@ -356,12 +357,8 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
         starts = await read_starts(ledger, runs.keys())
         for logged, run in runs.items():
             resumptions = list_resumptions(starts[logged])
-            resumers = [resumption.principal for resumption in resumptions]
-            people = [run.committer, run.approver, run.releaser, *resumers]
-            reasons = [run.reason, run.approval_reason, *(resumption.reason for resumption in resumptions)]
-            is_selected = selection.includes_run(run.source, *people) and selection.includes_reason(*reasons)
             # A run that has selected writes may have the person or the reason only in an entry of its source's log.
-            if not is_selected and logged not in summary.runs:
+            if not selection.includes_run(run, resumptions) and logged not in summary.runs:
                 continue
             deletes = summary.unapproved_deletes.get(logged)
             if deletes is not None and await _are_exempt(ledger, run, deletes.kinds):
@@ -369,6 +366,7 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
             forced = await _list_forced_conflicts(ledger, selection, run)
             summary.forced_conflicts += forced
             if selects_all_objects or forced or logged in summary.runs:
+                resumers = [resumption.principal for resumption in resumptions]
                 summary.add_run(run, await _read_waivers(ledger, run), resumers)
                 if weaker := await merged_runs.check(run):
                     summary.weaker_runs.append(weaker)
@@ -444,7 +442,7 @@ async def _list_resolved_conflicts(ledger: Ledger, selection: Selection) -> list
         for chosen in decision.choices:
             is_node_selected = selection.node_keys is None or chosen.node_id in selection.node_keys
             is_object_selected = is_node_selected and selection.kind in (None, chosen.kind)
-            if is_object_selected and selection.includes_run(chosen.source, decision.principal):
+            if is_object_selected and selection.includes_acts(chosen.source, [decision]):
                 name = names.get(chosen.node_id, chosen.node_id)
                 conflicts.append(ResolvedConflict(event, decision, chosen.kind, name, chosen.field, chosen.source))
     return conflicts
