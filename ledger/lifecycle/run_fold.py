@@ -232,7 +232,8 @@ def _describe_decision(body: Body) -> str | None:
     """Describe what became of the run's request for a decision."""
     match body:
         case ApprovalRequested():
-            return f"for approval, because {' and '.join(body.reasons)}"
+            decision = "approval" if body.needs_approver else "confirmation"
+            return f"for {decision}, because {' and '.join(body.reasons)}"
         case PlanSuperseded():
             if body.superseded_by is None:
                 return "because Infrahub has lost its proposal"
