@@ -51,15 +51,15 @@ jobs:
         run: |
           plan=$(apply-ledger plan --document network --name network --on-conflict fail --output json)
           run=$(jq --raw-output .run <<< "$plan")
-          held=$(jq --raw-output '.held.run // empty' <<< "$plan") # a second plan, if some changes are held
+          held=$(jq --raw-output '.held | recurse(.held; . != null) | .run // empty' <<< "$plan") # the held plans
           for name in $run $held; do
             apply-ledger show "$name" --detail --output markdown >> "$GITHUB_STEP_SUMMARY"
           done
           apply-ledger apply "$run" --dry-run --allow-deletes
-          if [ -n "$held" ]; then
+          for name in $held; do
             # Held changes can be stale (6) until the others are applied, such as the delete of a site that devices leave.
-            apply-ledger apply "$held" --dry-run || [ $? = 6 ]
-          fi
+            apply-ledger apply "$name" --dry-run || [ $? = 6 ]
+          done
 
   apply:
     if: github.event_name != 'pull_request'

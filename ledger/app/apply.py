@@ -19,10 +19,12 @@ from ledger.app.runs.submit import DryRunResult, Receipt, prepare_commit, valida
 from ledger.app.settings import DestinationSettings
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, NotFoundError, RefusalError, UnavailableError
+from ledger.core.trigger_reasons import RunReason, inherit_reasons
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, RunSummary
 from ledger.plan.errors import InvalidPlanError
+from producers.errors import RunDirectoryError
 from producers.run_directory import read_run_record, update_run_record
 
 _INTAKE_NOTICE_DELAY = 3.0
@@ -82,7 +84,23 @@ async def _prepare(
         policy = policy.model_copy(update={"deliver": deliver})
     elif repeated is not None:
         _refuse_other_delivery(policy, repeated)
-    return commit.model_copy(update={"policy": policy}), destination
+    reason = inherit_reasons(reason, await _read_predecessors(context, run))
+    return commit.model_copy(update={"policy": policy, "reason": reason}), destination
+
+
+async def _read_predecessors(context: Context, run: str) -> list[RunReason]:
+    """Return the reasons of the requests whose changes a saved plan takes over."""
+    run_dir = find_run_directory(context.settings.cache_dir, run)
+    try:
+        run_ids = read_run_record(run_dir).predecessors
+    except RunDirectoryError:  # A plan can be applied without its ``run.json``.
+        return []
+    predecessors = []
+    for run_id in run_ids:
+        with suppress(NotFoundError):  # The plan is for another ledger, which the writer will say.
+            earlier = await get_backend(context).get_run(run_id)
+            predecessors.append(RunReason(run_id, earlier.committer, earlier.reason))
+    return predecessors
 
 
 def _refuse_other_branch(commit: PlanCommit, earlier_runs: Sequence[Run]) -> None:

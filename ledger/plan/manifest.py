@@ -186,7 +186,7 @@ class PlanHeader(StrictModel):
         is_mapping_changed: Whether the mapping has changed since the source's last applied plan. Also true if this plan
             takes over waiting changes from a plan with a changed mapping.
         source_log_time: The time of the newest entry in the source's change log, before the rows were read.
-        is_split: Whether the plan is only the safe part or the held part of a pass. Applying it alone does not bring
+        is_split: Whether the plan is only one of several plans of a pass. Applying it alone does not bring
             the source in sync.
         reverts: The id of the run that the plan undoes.
         holds: Why the whole plan must wait for a person's decision. The writer enforces this.

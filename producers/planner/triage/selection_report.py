@@ -10,7 +10,7 @@ why.
 from collections.abc import Mapping, Sequence
 
 from ledger.core.text import with_close_match
-from ledger.plan.changes import build_records
+from ledger.plan.changes import PlanContent, build_records
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.describe import format_object, quote_object
 from ledger.plan.dispositions import Disposition
@@ -44,6 +44,8 @@ def explain_selection(
             is_left_waiting = key in left_waiting and line.action == "skip"
             results[key] = ("held", line.reason or "") if is_left_waiting else _judge_line(line, part.holds)
             dispositions[key] = line.disposition
+        if part.duplicate_of is not None:
+            _add_request(results, part.content, part.duplicate_of)
     for removal in removals:  # A line tells more than a verdict, but many objects without a row have no line.
         if removal.reason is Reason.DELETED and context.is_sync and removal.is_root:
             results[removal.node_id] = "delete", removal.why.clause
@@ -57,6 +59,19 @@ def explain_selection(
         if not objects:
             selected.append(_explain_unknown(context, computed.matches, term))
     return selected + _explain_unmapped_kinds(context, computed)
+
+
+def _add_request(results: dict[str, _Result], repeated: PlanContent, run_id: str) -> None:
+    """Name the request in which the changes of a repeated plan already wait, and what they will leave different."""
+    for change in repeated.changes:
+        if change.line is None:
+            continue
+        key = get_line_key(change.line)
+        outcome, reason = results[key]
+        reason = f"{reason}. It is in run {run_id}"
+        if change.remaining_difference is not None:
+            reason = f"{reason}. Separately, {change.remaining_difference}"
+        results[key] = outcome, reason
 
 
 def _explain_unmapped_kinds(context: PlanningContext, computed: ComputedPlan) -> list[SelectedObject]:

@@ -9,10 +9,10 @@ changes again during the review. The next plan then has three groups of changes:
 * The *requested* changes are the creation of ams and the original updates. They stay in the request.
 * The *postponed* changes depend on the request or affect the same objects. Examples are a new device in ams and a new
   description for sw1. They are skipped until the request is decided.
-* All other changes are checked against the approval rules as a separate plan. Any changes that need approval form a
-  second request.
+* All other changes are checked against the approval rules as a separate plan. Those that are held form further
+  requests, one for each kind of question.
 
-The two requests are independent, so they can be decided in either order. Built-in safety checks, such as the check for
+The requests are independent, so they can be decided in any order. Built-in safety checks, such as the check for
 mass deletes, still look at all three groups together.
 
 :func:`find_standing_request` examines the requests from oldest to newest, and returns the first request that passes
@@ -39,6 +39,7 @@ from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change, PlanContent
 from ledger.plan.ids import TargetId
 from ledger.plan.split import explain_changes, find_dependents, find_held, skip_changes
+from producers.planner.triage.questions import assign_questions
 from producers.planner.triage.wanted import WantedPlan
 
 
@@ -55,12 +56,18 @@ class StandingRequest:
         """The targets of all changes that wait for its decision."""
         return self.requested | self.postponed
 
-    def is_all_that_waits(self, content: PlanContent) -> bool:
-        """Return whether the held changes of a plan are just the requested ones, and none is postponed."""
+    def can_be_repeated(self, content: PlanContent) -> bool:
+        """Return whether a plan holds the requested changes, postpones none, and has no others that ask the same."""
         targets = content.targets
         if not targets.isdisjoint(self.postponed):
             return False
-        return find_held(content.changes) == targets.intersection(self.requested)
+        held = find_held(content.changes)
+        requested = targets.intersection(self.requested)
+        if not requested <= held:
+            return False
+        questions = assign_questions([change for change in content.changes if change.target in held])
+        requested_questions = {questions[target] for target in requested}
+        return requested_questions.isdisjoint(questions[target] for target in held - requested)
 
     def skip_waiting(self, content: PlanContent) -> PlanContent:
         """Return a plan that skips the requested and the postponed changes."""
