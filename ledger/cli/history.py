@@ -14,7 +14,8 @@ from ledger.app.operator_backend import get_operator_backend
 from ledger.app.reports import history as queries
 from ledger.app.reports.history import HistoryReader
 from ledger.audit.bounds import parse_bound
-from ledger.audit.history.changes import ChangeFilter, FieldChange, stream_csv
+from ledger.audit.history.changes import ChangeFilter, FieldChange
+from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.history.lookup import AmbiguousNameError
 from ledger.audit.history.object_history import (
     Blame,

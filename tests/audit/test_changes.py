@@ -15,7 +15,8 @@ from pydantic import SecretStr
 from ledger.app.tokens import generate_token
 from ledger.audit.bounds import parse_bound
 from ledger.audit.history import changes
-from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter
+from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.integrity.checkpoint import publish_checkpoint
 from ledger.audit.integrity.keys import KeyFolder
 from ledger.audit.report.render import stream_report

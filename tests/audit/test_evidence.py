@@ -7,7 +7,8 @@ from typing import Any
 import pytest
 
 from ledger.app.reports.drift import find_drift
-from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter, stream_csv
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter
+from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.history.object_history import get_history
 from ledger.audit.report.render import stream_report
 from ledger.events.commit import Policy

@@ -6,7 +6,8 @@ import pytest
 
 from ledger.app.context import LogReporter
 from ledger.app.reports.history import resolve_history
-from ledger.audit.history.changes import ChangeFilter, iter_pages, stream_csv
+from ledger.audit.history.changes import ChangeFilter, iter_pages
+from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.history.object_history import get_blame
 from ledger.cli.history_output.blame import print_blame
 from ledger.cli.history_output.period import print_changes

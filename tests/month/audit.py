@@ -13,7 +13,8 @@ import pytest
 from ledger.app.context import Context
 from ledger.app.reports.audit import export
 from ledger.app.reports.history import ExportInput, open_history, state
-from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, stream_csv
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages
+from ledger.audit.history.csv_file import stream_csv
 from ledger.plan.model import NODE_ID
 from scripts.servers.sandbox.graphql.execution import Engine, MutationField, PreparedRequest
 from scripts.servers.sandbox.model.records import Node

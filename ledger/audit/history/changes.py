@@ -8,10 +8,7 @@ branch then has one change, whose ``written_at`` is Monday and whose ``time`` is
 Tuesday's report, and Monday's report stays the same.
 """
 
-import csv
-import io
 import json
-import re
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
@@ -23,7 +20,6 @@ from pydantic import Field
 from ledger.audit.bounds import Bound, find_latest_event, resolve_period
 from ledger.audit.history.choices import find_choices_of_writes, list_chosen_writes
 from ledger.audit.history.components import find_components
-from ledger.audit.history.keeps import KeptObject
 from ledger.audit.history.links import list_link_changes
 from ledger.audit.history.lookup import Notify, find_nodes, require_known_kind
 from ledger.audit.history.object_history import ValueChange
@@ -34,14 +30,13 @@ from ledger.audit.history.signoff import Signoff
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
 from ledger.core.models import Position
 from ledger.core.principal import Principal
-from ledger.core.text import escape_text, with_close_match
+from ledger.core.text import with_close_match
 from ledger.database.connections import Record
 from ledger.database.log import BindingRow
-from ledger.events.commit import format_utc
 from ledger.lifecycle.run import Run
 from ledger.plan.canonical import object_key, same_bytes
-from ledger.plan.coverage import EditAuthor, SourceEdit, select_source_edits
-from ledger.plan.describe import SENSITIVE, format_value, has_peers, mask_fields, mask_value
+from ledger.plan.coverage import EditAuthor, SourceEdit
+from ledger.plan.describe import SENSITIVE, has_peers, mask_fields, mask_value
 from ledger.plan.masking import Maskable
 from ledger.plan.records import asserted_fields
 from ledger.plan.selectors import Identity, ObjectSelector, parse_selector
@@ -385,109 +380,3 @@ def _decode_row(row: Record) -> dict[str, Any]:
 def build_missing_row_error(subject: str) -> TamperingError:
     """Return the error for a run or a node that the log has, and the tables do not."""
     return TamperingError(f"The ledger's tables lack the {subject}.", next_action="run `apply-ledger verify`")
-
-
-# CSV
-
-# fmt: off
-CSV_COLUMNS = (
-    "time", "action", "kind", "name", "field", "old", "new", "confirmed", "source", "run_id", "reason",
-    "committer", "committer_proof", "approver", "approver_proof", "releaser", "releaser_proof",
-    "proposal_url", "merged_branch", "merged_by", "merged_at", "written_at", "node_id", "url", "branch", "position",
-    "old_checked", "found_name", "stated_edited_by", "stated_edited_at",
-    "source_edited_by", "source_edited_at", "source_message", "mapping_changed", "approval_reason",
-    "chooser", "chooser_proof", "chosen_at", "choice_reason", "resumer", "resumer_proof", "resume_reason",
-)
-# fmt: on
-_FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
-
-
-async def stream_csv(pages: AsyncIterator[list[FieldChange]], kept: Sequence[KeptObject] = ()) -> AsyncIterator[str]:
-    """Yield pages of changes, and then the kept objects, as CSV.
-
-    Cells are escaped, so that a spreadsheet does not run them as formulas.
-    """
-    yield _encode_csv([CSV_COLUMNS])
-    async for page in pages:
-        yield _encode_csv(_list_cells(change) for change in page)
-    if kept:
-        yield _encode_csv(_list_kept_cells(item) for item in kept)
-
-
-def _list_cells(change: FieldChange) -> list[Any]:
-    cells: dict[str, Any] = vars(change) | {
-        "old": format_value(change.old, limit=None) if change.is_old_known else None,
-        "new": format_value(change.new, limit=None),
-        "confirmed": "yes" if change.confirmed else "no",
-        "mapping_changed": "yes" if change.is_mapping_changed else "no",
-    }
-    if change.is_old_known:
-        cells["old_checked"] = "yes" if change.is_old_checked else "no"
-    if author := change.edit_author:
-        cells["stated_edited_by"] = author.account
-        cells["stated_edited_at"] = author.edited_at
-    if edits := select_source_edits(change.source_edits, change.field):
-        cells["source_edited_by"] = " | ".join(edit.format_user() for edit in edits)
-        cells["source_edited_at"] = " | ".join(edit.time for edit in edits)
-        cells["source_message"] = " | ".join(edit.format_message() for edit in edits)
-    if choice := change.choice:
-        cells["chooser"] = choice.principal
-        cells["chosen_at"] = choice.at
-        cells["choice_reason"] = choice.reason
-    if resumption := change.resumption:
-        cells["resumer"] = resumption.principal
-        cells["resume_reason"] = resumption.reason
-    for role in ("committer", "approver", "releaser", "chooser", "resumer"):
-        if principal := cells.get(role):
-            cells[role] = principal.name
-            cells[f"{role}_proof"] = principal.proof
-    if merge := change.merge:
-        cells["proposal_url"] = merge.proposal_url
-        cells["merged_branch"] = merge.branch
-        cells["merged_by"] = merge.merged_by
-        cells["merged_at"] = merge.merged_at
-    return [cells.get(column) for column in CSV_COLUMNS]
-
-
-def _list_kept_cells(item: KeptObject) -> list[Any]:
-    node, keep, decision = item.node, item.keep, item.keep.decision
-    cells = {
-        "time": decision.at,
-        "action": "kept",
-        "kind": node.kind,
-        "name": node.name,
-        "source": keep.source,
-        "run_id": keep.run_id,
-        "node_id": node.node_id,
-        "url": node.url,
-        "branch": node.branch,
-        "position": keep.position,
-        "chooser": decision.principal.name,
-        "chooser_proof": decision.principal.proof,
-        "chosen_at": decision.at,
-        "choice_reason": decision.reason,
-    }
-    return [cells.get(column) for column in CSV_COLUMNS]
-
-
-def _encode_csv(rows: Iterable[Sequence[Any]]) -> str:
-    buffer = io.StringIO()
-    writer = csv.writer(buffer, quoting=csv.QUOTE_ALL)
-    for row in rows:
-        writer.writerow([_format_cell(value) for value in row])
-    return buffer.getvalue()
-
-
-def _format_cell(value: Any) -> str:
-    if value is None:
-        return ""
-    if isinstance(value, datetime):
-        return format_utc(value)
-    text = escape_text(str(value))
-    if ";" in text:  # In many locales, a spreadsheet starts a new cell there, whatever the quotes say.
-        return ";".join(_escape_formula(part) for part in text.split(";"))
-    return _escape_formula(text)
-
-
-def _escape_formula(text: str) -> str:
-    return f"'{text}" if _FORMULA.match(text) else text

@@ -8,7 +8,8 @@ from pydantic import model_validator
 from starlette.responses import Response
 
 from ledger.app.lookup import select_bindings_in_use
-from ledger.audit.history.changes import iter_pages, resolve_filter, stream_csv
+from ledger.audit.history.changes import iter_pages, resolve_filter
+from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.history.keeps import KeptObject, list_kept_objects
 from ledger.audit.report.render import stream_report
 from ledger.core.errors import NotFoundError, UsageError

@@ -1,0 +1,118 @@
+"""Write a history as a CSV file that is safe to open in a spreadsheet."""
+
+import csv
+import io
+import re
+from collections.abc import AsyncIterator, Iterable, Sequence
+from datetime import datetime
+from typing import Any
+
+from ledger.audit.history.changes import FieldChange
+from ledger.audit.history.keeps import KeptObject
+from ledger.core.text import escape_text
+from ledger.events.commit import format_utc
+from ledger.plan.coverage import select_source_edits
+from ledger.plan.describe import format_value
+
+# fmt: off
+CSV_COLUMNS = (
+    "time", "action", "kind", "name", "field", "old", "new", "confirmed", "source", "run_id", "reason",
+    "committer", "committer_proof", "approver", "approver_proof", "releaser", "releaser_proof",
+    "proposal_url", "merged_branch", "merged_by", "merged_at", "written_at", "node_id", "url", "branch", "position",
+    "old_checked", "found_name", "stated_edited_by", "stated_edited_at",
+    "source_edited_by", "source_edited_at", "source_message", "mapping_changed", "approval_reason",
+    "chooser", "chooser_proof", "chosen_at", "choice_reason", "resumer", "resumer_proof", "resume_reason",
+)
+# fmt: on
+_FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
+
+
+async def stream_csv(pages: AsyncIterator[list[FieldChange]], kept: Sequence[KeptObject] = ()) -> AsyncIterator[str]:
+    """Yield pages of changes, and then the kept objects, as CSV.
+
+    Cells are escaped, so that a spreadsheet does not run them as formulas.
+    """
+    yield _encode_csv([CSV_COLUMNS])
+    async for page in pages:
+        yield _encode_csv(_list_cells(change) for change in page)
+    if kept:
+        yield _encode_csv(_list_kept_cells(item) for item in kept)
+
+
+def _list_cells(change: FieldChange) -> list[Any]:
+    cells: dict[str, Any] = vars(change) | {
+        "old": format_value(change.old, limit=None) if change.is_old_known else None,
+        "new": format_value(change.new, limit=None),
+        "confirmed": "yes" if change.confirmed else "no",
+        "mapping_changed": "yes" if change.is_mapping_changed else "no",
+    }
+    if change.is_old_known:
+        cells["old_checked"] = "yes" if change.is_old_checked else "no"
+    if author := change.edit_author:
+        cells["stated_edited_by"] = author.account
+        cells["stated_edited_at"] = author.edited_at
+    if edits := select_source_edits(change.source_edits, change.field):
+        cells["source_edited_by"] = " | ".join(edit.format_user() for edit in edits)
+        cells["source_edited_at"] = " | ".join(edit.time for edit in edits)
+        cells["source_message"] = " | ".join(edit.format_message() for edit in edits)
+    if choice := change.choice:
+        cells["chooser"] = choice.principal
+        cells["chosen_at"] = choice.at
+        cells["choice_reason"] = choice.reason
+    if resumption := change.resumption:
+        cells["resumer"] = resumption.principal
+        cells["resume_reason"] = resumption.reason
+    for role in ("committer", "approver", "releaser", "chooser", "resumer"):
+        if principal := cells.get(role):
+            cells[role] = principal.name
+            cells[f"{role}_proof"] = principal.proof
+    if merge := change.merge:
+        cells["proposal_url"] = merge.proposal_url
+        cells["merged_branch"] = merge.branch
+        cells["merged_by"] = merge.merged_by
+        cells["merged_at"] = merge.merged_at
+    return [cells.get(column) for column in CSV_COLUMNS]
+
+
+def _list_kept_cells(item: KeptObject) -> list[Any]:
+    node, keep, decision = item.node, item.keep, item.keep.decision
+    cells = {
+        "time": decision.at,
+        "action": "kept",
+        "kind": node.kind,
+        "name": node.name,
+        "source": keep.source,
+        "run_id": keep.run_id,
+        "node_id": node.node_id,
+        "url": node.url,
+        "branch": node.branch,
+        "position": keep.position,
+        "chooser": decision.principal.name,
+        "chooser_proof": decision.principal.proof,
+        "chosen_at": decision.at,
+        "choice_reason": decision.reason,
+    }
+    return [cells.get(column) for column in CSV_COLUMNS]
+
+
+def _encode_csv(rows: Iterable[Sequence[Any]]) -> str:
+    buffer = io.StringIO()
+    writer = csv.writer(buffer, quoting=csv.QUOTE_ALL)
+    for row in rows:
+        writer.writerow([_format_cell(value) for value in row])
+    return buffer.getvalue()
+
+
+def _format_cell(value: Any) -> str:
+    if value is None:
+        return ""
+    if isinstance(value, datetime):
+        return format_utc(value)
+    text = escape_text(str(value))
+    if ";" in text:  # In many locales, a spreadsheet starts a new cell there, whatever the quotes say.
+        return ";".join(_escape_formula(part) for part in text.split(";"))
+    return _escape_formula(text)
+
+
+def _escape_formula(text: str) -> str:
+    return f"'{text}" if _FORMULA.match(text) else text
