@@ -19,6 +19,7 @@ from ledger.app.runs.submit import DryRunResult, Receipt, prepare_commit, valida
 from ledger.app.settings import DestinationSettings
 from ledger.core import telemetry
 from ledger.core.errors import ApplyLedgerError, NotFoundError, RefusalError, UnavailableError
+from ledger.core.principal import Principal, list_distinct
 from ledger.core.trigger_reasons import RunReason, inherit_reasons
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.run_state import RunState
@@ -39,6 +40,7 @@ async def commit_plan(
     reason: str = "",
     policy: Policy = Policy(),
     target: Target = Target(),
+    triggered_by: Sequence[Principal] = (),
 ) -> Receipt:
     """Queue a saved plan for the writer of its destination.
 
@@ -50,6 +52,7 @@ async def commit_plan(
         policy: How the writer handles deletes, unknown outcomes, crashes and a stale plan. Unless it sets
             ``deliver``, the delivery comes from the plan's first commit, or else from the source's ``[[sync]]`` entry.
         target: Where to write. The address defaults to ``INFRAHUB_ADDRESS``, then to the plan's.
+        triggered_by: Who has asked the scheduler for the pass that made the plan.
 
     Raises:
         DestinationFrozenError: The destination is frozen. Nothing was committed.
@@ -65,6 +68,7 @@ async def commit_plan(
             _record_damage(context, run)
             raise
         span.set_attribute("apply_ledger.run_id", commit.run_id)
+        commit = _inherit(commit, triggered_by, await _read_predecessors(context, run))
         commit = commit.model_copy(update={"traceparent": span.traceparent or context.traceparent})
         return await get_backend(context).submit(commit, destination)
 
@@ -84,12 +88,21 @@ async def _prepare(
         policy = policy.model_copy(update={"deliver": deliver})
     elif repeated is not None:
         _refuse_other_delivery(policy, repeated)
-    reason = inherit_reasons(reason, await _read_predecessors(context, run))
-    return commit.model_copy(update={"policy": policy, "reason": reason}), destination
+    return commit.model_copy(update={"policy": policy}), destination
 
 
-async def _read_predecessors(context: Context, run: str) -> list[RunReason]:
-    """Return the reasons of the requests whose changes a saved plan takes over."""
+def _inherit(commit: PlanCommit, triggered_by: Sequence[Principal], predecessors: Sequence[Run]) -> PlanCommit:
+    """Return a commit with the triggers of its pass, and the reasons and triggers of the requests that it replaces."""
+    reasons, people = [], list(triggered_by)
+    for earlier in predecessors:
+        reasons.append(RunReason(earlier.run_id, earlier.committer, earlier.reason))
+        people += earlier.triggered_by
+    reason = inherit_reasons(commit.reason, reasons)
+    return commit.model_copy(update={"reason": reason, "triggered_by": list_distinct(people)})
+
+
+async def _read_predecessors(context: Context, run: str) -> list[Run]:
+    """Return the requests whose changes a saved plan takes over."""
     run_dir = find_run_directory(context.settings.cache_dir, run)
     try:
         run_ids = read_run_record(run_dir).predecessors
@@ -98,8 +111,7 @@ async def _read_predecessors(context: Context, run: str) -> list[RunReason]:
     predecessors = []
     for run_id in run_ids:
         with suppress(NotFoundError):  # The plan is for another ledger, which the writer will say.
-            earlier = await get_backend(context).get_run(run_id)
-            predecessors.append(RunReason(run_id, earlier.committer, earlier.reason))
+            predecessors.append(await get_backend(context).get_run(run_id))
     return predecessors
 
 

@@ -10,7 +10,7 @@ because that name would be displayed as ``"ada (token)" (unverified user)``.
 
 import re
 import unicodedata
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
@@ -100,6 +100,19 @@ def read_principal(body: Mapping[str, Any]) -> Principal:
     if body.get("proof") is not None:
         return Principal(name=name, proof=body["proof"], via=body.get("via"), subject=body.get("subject"))
     return _infer_principal(name, body)
+
+
+def list_distinct(principals: Iterable[Principal]) -> list[Principal]:
+    """Return the first mention of each principal. As in the SQL function ``merge_people``, ``via`` may differ."""
+    first_mentions: dict[tuple[str, Proof, str | None], Principal] = {}
+    for principal in principals:
+        first_mentions.setdefault((principal.name, principal.proof, principal.subject), principal)
+    return list(first_mentions.values())
+
+
+def join_principals(principals: Iterable[Principal]) -> str:
+    """Return some principals as one text. A name that contains a comma is quoted, so it cannot pass for two."""
+    return ", ".join(str(principal) for principal in principals)
 
 
 def _infer_principal(name: str, body: Mapping[str, Any]) -> Principal:

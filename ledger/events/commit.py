@@ -90,13 +90,19 @@ class PlanCommit(ProofFields):
     actor: str
     authenticated: bool = Field(default=False, description="Whether the actor's name was verified.")
     reason: str = ""
+    triggered_by: list[Principal] = Field(
+        default=[],
+        exclude_if=lambda people: not people,
+        description="Who triggered the scheduled sync that made the plan, or an earlier request for its "
+        "changes. This is ignored in a commit that arrives through Kafka or the API.",
+    )
     policy: Policy = Policy()
     committed_at: str
     traceparent: str | None = None
 
     def attribute_to(self, principal: Principal) -> PlanCommit:
-        """Return a copy of this commit that is attributed to ``principal``."""
-        cleared = dict.fromkeys(ProofFields.model_fields)
+        """Return a copy of this commit that is attributed to ``principal`` alone, who cannot vouch for anybody else."""
+        cleared: dict[str, object] = {**dict.fromkeys(ProofFields.model_fields), "triggered_by": []}
         return self.model_copy(update=cleared | principal.to_fields() | {"authenticated": principal.is_proven})
 
     def canonical_bytes(self) -> bytes:

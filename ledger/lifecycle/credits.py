@@ -24,6 +24,8 @@ class Credit(NamedTuple):
 def list_credits(run: Run) -> list[Credit]:
     """Return everybody who is behind a whole run."""
     credited = [Credit("committer", run.committer, run.reason)]
+    for principal in run.triggered_by:
+        credited.append(Credit("triggerer", principal, ""))  # Their reasons are part of the run's.
     if run.approver is not None:
         credited.append(Credit("approver", run.approver, run.approval_reason or ""))
     if run.releaser is not None:

@@ -115,6 +115,12 @@ class SyncStatus(BaseModel):
         default=False, description="Whether a worker process has checked this sync's schedule in the last minute."
     )
     triggered: bool = False
+    triggered_by: tuple[Principal, ...] = Field(
+        default=(), description="Who has triggered the sync. The runs of its next pass will name them."
+    )
+    trigger_reasons: tuple[SafeText, ...] = Field(
+        default=(), description="The reasons that those people gave, each after the person's name."
+    )
     running: bool = Field(default=False, description="Whether a scheduled sync is currently making a plan.")
     applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
     paused: bool = False

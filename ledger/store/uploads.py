@@ -116,5 +116,5 @@ def _unpack_changed_lines(compressed: bytes, digest: str) -> list[bytes] | None:
 
 def _hash_commit(commit: PlanCommit) -> bytes:
     # The receiver of a commit sets these fields, whatever its sender has put there.
-    content = commit.model_dump(mode="json", exclude={"authenticated", *ProofFields.model_fields})
+    content = commit.model_dump(mode="json", exclude={"authenticated", "triggered_by", *ProofFields.model_fields})
     return hashlib.sha256(canonical_json_bytes(content)).digest()

@@ -343,7 +343,7 @@ async def test_next_pass_gets_the_recorded_reasons_that_no_run_has_used(rc4: Led
 
     assert await rc4.schedules.claim_pass("lockers", "worker", 30, tomorrow)
 
-    reasons = await rc4.schedules.list_pass_reasons("lockers")
+    reasons = (await rc4.schedules.read_pass_triggers("lockers")).reasons
     assert [reason.rpartition(": ")[2] for reason in reasons] == ["CHG-92", "CHG-93"]
 
 

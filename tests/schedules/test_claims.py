@@ -89,12 +89,12 @@ async def test_reason_of_a_trigger_during_a_pass_belongs_to_the_next_pass(ledger
         await ledger.schedules.control("tags", "trigger", ada, reason)
     assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
     await ledger.schedules.control("tags", "retry", ada, "CHG-2")
-    assert await ledger.schedules.list_pass_reasons("tags") == ["ada (token): CHG-1"]
+    assert (await ledger.schedules.read_pass_triggers("tags")).reasons == ["ada (token): CHG-1"]
 
-    await ledger.schedules.clear_pass_reasons("tags")
+    await ledger.schedules.clear_pass_triggers("tags")
     await ledger.schedules.release_pass("tags", "a", repeat=False)
     assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
-    assert await ledger.schedules.list_pass_reasons("tags") == ["ada (token): CHG-2"]
+    assert (await ledger.schedules.read_pass_triggers("tags")).reasons == ["ada (token): CHG-2"]
 
 
 async def test_flood_of_reasons_is_bounded_and_its_run_says_so(ledger: Ledger) -> None:
@@ -102,9 +102,41 @@ async def test_flood_of_reasons_is_bounded_and_its_run_says_so(ledger: Ledger) -
         await ledger.schedules.control("tags", "trigger", Principal(name="ada"), f"CHG-{number} ".ljust(1000, "x"))
     assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
 
-    reasons = await ledger.schedules.list_pass_reasons("tags")
+    reasons = (await ledger.schedules.read_pass_triggers("tags")).reasons
     assert len(reasons) < 20
     assert split_reasons(SCHEDULER, join_reasons(reasons)) == [*reasons[:7], "and more"]
+
+
+async def list_people_of_next_pass(ledger: Ledger) -> list[str]:
+    assert await ledger.schedules.claim_pass("tags", "a", 3600, FUTURE)
+    return [person.name for person in (await ledger.schedules.read_pass_triggers("tags")).people]
+
+
+async def test_person_who_triggers_during_a_pass_belongs_to_the_next_pass(ledger: Ledger) -> None:
+    await ledger.schedules.control("tags", "trigger", Principal(name="ada"))
+    assert await list_people_of_next_pass(ledger) == ["ada"]
+
+    await ledger.schedules.control("tags", "trigger", Principal(name="bob"))
+    await ledger.schedules.clear_pass_triggers("tags")
+    await ledger.schedules.release_pass("tags", "a", repeat=False)
+    assert await list_people_of_next_pass(ledger) == ["bob"]
+
+
+async def test_flood_of_reasons_and_sessions_crowds_out_no_person(ledger: Ledger) -> None:
+    for number in range(101):
+        ada = Principal(name="ada", proof="sign_in", via=f"{number:016x}", subject="issuer#1")
+        await ledger.schedules.control("tags", "trigger", ada, f"CHG-{number} ".ljust(1000, "x"))
+    await ledger.schedules.control("tags", "trigger", Principal(name="bob"))
+
+    assert await list_people_of_next_pass(ledger) == ["ada", "bob"]
+
+
+async def test_pass_names_the_first_hundred_people(ledger: Ledger) -> None:
+    names = [f"user{number}" for number in range(101)]
+    for name in names:
+        await ledger.schedules.control("tags", "trigger", Principal(name=name))
+
+    assert await list_people_of_next_pass(ledger) == names[:100]
 
 
 async def test_late_declaration_does_not_repeat_a_pass(ledger: Ledger) -> None:

@@ -145,7 +145,7 @@ async def control_schedule(session: Session) -> None:
     await session.submit("Sync now", "due now")
     schedules = (await session.site.context.get_ledger()).schedules
     assert await schedules.claim_pass("net", "worker", 60, datetime(2999, 1, 1, tzinfo=UTC))
-    [reason] = await schedules.list_pass_reasons("net")
+    [reason] = (await schedules.read_pass_triggers("net")).reasons
     assert reason.endswith(": CHG-2")
     await schedules.release_pass("net", "worker", repeat=False)
 

@@ -12,7 +12,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.app.context import Context
 from ledger.app.runs.decisions import validate_decision_reason
-from ledger.app.sync.schedules import trigger_sync
+from ledger.app.sync.schedules import request_follow_up
 from ledger.audit.history.claims import FieldClaim, describe_claims, read_claimed_nodes
 from ledger.audit.node_view import NodeView
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
@@ -186,7 +186,7 @@ async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPas
 async def _try_to_trigger(context: Context, name: str, source: str) -> str | None:
     """Ask for a pass, and return why it does not start now, or None if it does."""
     try:
-        status = await trigger_sync(context, name, retry=False)
+        status = await request_follow_up(context, name)
     except ApplyLedgerError as error:  # The choice stands, even if the sync is paused.
         return f"{error.message} To finish, {error.next_action}."
     if status.freeze:

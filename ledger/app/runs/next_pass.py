@@ -21,7 +21,7 @@ async def request_passes(ledger: Ledger, binding_id: int, sources: Collection[st
     """Trigger the schedules of some sources at a destination, or of all. A paused sync has its pass when unpaused."""
     try:
         for name in await ledger.schedules.list_unpaused(binding_id, sources):
-            await ledger.schedules.control(name, "trigger")
+            await ledger.schedules.control(name, "follow_up")
     except ApplyLedgerError as exc:  # The person's action stands, and the next scheduled pass follows it up.
         _log.debug("pass not triggered", binding_id=binding_id, error=exc.code)
 

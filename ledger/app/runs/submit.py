@@ -42,7 +42,7 @@ from ledger.database.errors import (
     StoreError,
 )
 from ledger.database.log import BindingQueries, BindingRow
-from ledger.events.commit import PlanCommit, Policy, PolicyChanges
+from ledger.events.commit import MAX_ACTOR_BYTES, PlanCommit, Policy, PolicyChanges
 from ledger.events.run_state import RunState
 from ledger.lifecycle.sync_status import SyncTarget
 from ledger.plan.errors import DeletesNotAllowedError, get_refusal_exit_code
@@ -270,12 +270,14 @@ def validate_reason(context: Context, reason: str) -> None:
 
 
 def validate_trigger_reason(context: Context, reason: str) -> None:
-    """Raise ``UsageError`` for a bad reason. As for a scheduled pass, ``require_reason`` does not apply."""
+    """Raise ``UsageError`` for a bad reason or actor. As for a scheduled pass, ``require_reason`` does not apply."""
     if len(reason) > MAX_TRIGGER_REASON_LENGTH:
         raise UsageError(
             f"The reason for a trigger can have at most {MAX_TRIGGER_REASON_LENGTH:,} characters.",
             next_action="shorten it to the ticket and a few words",
         )
+    if len(context.principal.name.encode(errors="replace")) > MAX_ACTOR_BYTES:
+        raise UsageError(f"The actor can have at most {MAX_ACTOR_BYTES:,} bytes.", next_action="shorten the actor")
     _require_storable(context, reason)
 
 

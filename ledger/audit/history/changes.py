@@ -136,6 +136,7 @@ class FieldChange(Maskable):
         default=False, description="Whether the mapping had changed since the source's previous run."
     )
     committer: Principal
+    triggered_by: list[Principal] = Field(default=[], description="Who triggered the scheduled sync behind the run.")
     approver: Principal | None
     releaser: Principal | None = Field(
         description="Who let the changes proceed after a guard (a built-in safety check) held them."
@@ -352,6 +353,7 @@ def _describe_origin(run: Run, binding: BindingRow, remapped_plans: Collection[s
         "reason": run.reason,
         "is_mapping_changed": run.plan_checksum in remapped_plans,
         "committer": run.committer,
+        "triggered_by": run.triggered_by,
         "approver": run.approver,
         "releaser": run.releaser,
         "approval_reason": run.approval_reason,

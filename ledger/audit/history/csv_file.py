@@ -9,6 +9,7 @@ from typing import Any
 
 from ledger.audit.history.changes import FieldChange
 from ledger.audit.history.keeps import KeptObject
+from ledger.core.principal import join_principals
 from ledger.core.text import escape_text
 from ledger.events.commit import format_utc
 from ledger.plan.coverage import select_source_edits
@@ -22,6 +23,7 @@ CSV_COLUMNS = (
     "old_checked", "found_name", "stated_edited_by", "stated_edited_at",
     "source_edited_by", "source_edited_at", "source_message", "mapping_changed", "approval_reason",
     "chooser", "chooser_proof", "chosen_at", "choice_reason", "resumer", "resumer_proof", "resume_reason",
+    "triggered_by",
 )
 # fmt: on
 _FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
@@ -45,6 +47,7 @@ def _list_cells(change: FieldChange) -> list[Any]:
         "new": format_value(change.new, limit=None),
         "confirmed": "yes" if change.confirmed else "no",
         "mapping_changed": "yes" if change.is_mapping_changed else "no",
+        "triggered_by": join_principals(change.triggered_by),
     }
     if change.is_old_known:
         cells["old_checked"] = "yes" if change.is_old_checked else "no"

@@ -136,6 +136,7 @@ class HistoryEntry(Maskable):
     attempt: int
     source: str
     committer: Principal
+    triggered_by: list[Principal] = Field(default=[], description="Who triggered the scheduled sync behind the run.")
     actor: str = Field(
         description="The name of the person or program that committed the plan. See `committer` for details."
     )
@@ -676,6 +677,7 @@ def _build_entry(
         attempt=row.attempt,
         source=row.source,
         committer=Principal(name=row.actor, proof=row.actor_proof, via=row.actor_via, subject=row.actor_subject),
+        triggered_by=[Principal(**fields) for fields in row.triggered_by or ()],
         actor=row.actor,
         reason=row.reason,
         error=row.error,

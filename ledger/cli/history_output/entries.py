@@ -17,6 +17,7 @@ from ledger.cli.output import (
     print_line,
     stderr,
 )
+from ledger.core.principal import join_principals
 from ledger.core.text import quote_reason
 from ledger.events.bodies.operations import EFFECT_LABELS
 from ledger.lifecycle.run import label_outcome
@@ -26,7 +27,7 @@ from ledger.store.history import Node
 
 TERMINAL_ROWS = 40
 """The maximum number of changes to show at a terminal."""
-OPTIONAL_COLUMNS = ("in_doubt", "approver", "resumer", "merged_at")
+OPTIONAL_COLUMNS = ("in_doubt", "triggered_by", "approver", "resumer", "merged_at")
 """Columns that are shown only if a row has a value."""
 FOLDED_COLUMNS = ("component", "field", "value", "changes", "reason", "in_doubt", "outcome")
 FOUND = "found in Infrahub"
@@ -52,6 +53,8 @@ def describe_origin(entry: TimelineItem | None) -> str:
     origin = f"{format_time(entry.recorded_at)}, by {entry.committer} for {entry.source}"
     if entry.reason:
         origin += f": {entry.reason}"
+    if entry.triggered_by:
+        origin += f" (triggered by {join_principals(entry.triggered_by)})"
     if entry.resumption:
         origin += f" (resumed by {entry.resumption.principal})"
     return origin
@@ -142,6 +145,7 @@ def describe_entry(entry: HistoryEntry) -> dict[str, Any]:
         "recorded_at": format_time(entry.recorded_at),
         "outcome": _describe_outcome(entry),
         "actor": str(entry.committer),
+        "triggered_by": join_principals(entry.triggered_by) or None,
         "approver": str(entry.approval.principal) if entry.approval else None,
         "resumer": str(entry.resumption.principal) if entry.resumption else None,
         "merged_at": format_time(entry.merge.merged_at) if entry.merge else None,

@@ -26,6 +26,7 @@ from ledger.cli.output import (
     print_line,
     print_long_table,
 )
+from ledger.core.principal import join_principals
 from ledger.core.text import format_count
 
 _TERMINAL_FIELDS = 1000
@@ -113,6 +114,8 @@ def print_changes(changes: Sequence[FieldChange], previous: FieldChange | None, 
 def _print_origin(change: FieldChange, *, verbose: bool) -> None:
     print_line(f"Run {change.run_id} of source {change.source} on {change.url} [{change.branch}]", "bold")
     print_line(f"Submitted by {change.committer}{format_reason(change.reason)}")
+    if change.triggered_by:
+        print_line(f"Triggered by {join_principals(change.triggered_by)}")
     approval_reason = format_reason(change.approval_reason)
     if change.approver:
         print_line(f"Approved by {change.approver}{approval_reason}")
