@@ -121,7 +121,7 @@ def _has_everything_arrived(
     if reverted_at is not None and reverted_at > status.last_success:
         return False
     for run in runs.rejected:
-        if run.approval and run.approval.lifted and run.approval.lifted.at > status.last_success:
+        if run.approval and any(lift.at > status.last_success for lift in run.approval.lifts):
             return False
     return all(_is_settled(run) and run.reverts is None for run in decisive)
 

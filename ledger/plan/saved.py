@@ -24,6 +24,10 @@ from ledger.plan.model import CoverageAction, PlannedOperation, RemovedObject, c
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from ledger.plan.verify import check_contents, check_stored_plan, verify_plan
 
+SEVERAL_EDITS_ADVICE = (
+    "The edits of one object share one answer. To keep only one of them, undo the others in Infrahub, and sync again."
+)
+
 
 @dataclass(frozen=True, slots=True)
 class PlanSummary:
@@ -80,6 +84,13 @@ class Resource:
     def steps(self) -> Sequence[PlannedOperation]:
         """The further updates of the object."""
         return self.change.steps if self.change else ()
+
+    @property
+    def has_several_edits(self) -> bool:
+        """Whether an update waits because it overwrites manual edits, and those are in more than one field."""
+        if self.line is None or self.line.action != "update":
+            return False
+        return len(self.line.undone_edits) > 1 and "manual_edit" in (self.line.hold, *self.line.hidden_holds)
 
     @property
     def _source(self) -> PlannedOperation | CoverageLine:

@@ -19,7 +19,7 @@ from ledger.plan.holds import Hold, HoldCause, label_cause
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.records import get_removed_fields
-from ledger.plan.saved import Resource, list_resources
+from ledger.plan.saved import SEVERAL_EDITS_ADVICE, Resource, list_resources
 from ledger.review.changes import (
     NOT_RECORDED,
     SAME_NAME_NOTE,
@@ -157,6 +157,8 @@ class ObjectChange(BaseModel):
     entered_count: int = Field(default=0, description="The number of those values, including any that are not listed.")
     # For the dashboard: the attributes of each object in a short cascade. The API has them in the delete's operation.
     cascade_fields: SkipJsonSchema[list[list[FieldDiff]]] = Field(default_factory=list, exclude=True)
+    # For the dashboard: what to know before deciding about the change.
+    advice: SkipJsonSchema[str | None] = Field(default=None, exclude=True)
     # For the dashboard: the group in which this row of a request is shown.
     parent: SkipJsonSchema[GroupHeading | None] = Field(default=None, exclude=True)
     # For the dashboard: what has become of the change, if its request was rejected.
@@ -323,6 +325,7 @@ class ChangeList:
             entered=[value.describe() for value in entered[:MAX_LISTED_VALUES]],
             entered_count=len(entered),
             cascade_fields=_list_cascade_fields(resource),
+            advice=SEVERAL_EDITS_ADVICE if resource.has_several_edits else None,
             provider=edited_line.providers.source if edited_line else None,
             source_edits=edited_line.source_edits if edited_line else [],
             cascade_edits=[cascade_edits.get(item.id, []) for item in resource.cascade[1:]],

@@ -13,7 +13,7 @@ from typing import Any, Literal, NamedTuple
 
 from rich.text import Text
 
-from ledger.core.text import escape_text, join_examples, join_reasons, shorten_text, split_sentences
+from ledger.core.text import escape_text, format_count, join_examples, join_reasons, shorten_text, split_sentences
 from ledger.lifecycle.approvals import Approval
 from ledger.plan.coverage import (
     COVERAGE_ACTIONS,
@@ -36,7 +36,7 @@ from ledger.plan.dispositions import DISPOSITIONS, Disposition, label_dispositio
 from ledger.plan.holds import Hold, needs_approver
 from ledger.plan.model import NODE_ID, RemovedObject
 from ledger.plan.records import get_removed_fields
-from ledger.plan.saved import Resource, SavedPlan
+from ledger.plan.saved import SEVERAL_EDITS_ADVICE, Resource, SavedPlan
 from ledger.review.changes import (
     describe_conflict,
     describe_protection,
@@ -547,6 +547,9 @@ def print_holds(
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
             printer.add_line(_format_held_change(change, section.holds, ledger), 4)
+        is_decided = ledger.approval is not None and ledger.approval.state != "waiting"
+        if not is_decided and any(change.has_several_edits for change in changes):
+            printer.add_line(Text(SEVERAL_EDITS_ADVICE), 4)
         if len(changes) > len(visible):
             printer.add_line(Text(f"… {len(changes) - len(visible):,} more; --detail lists all"), 4)
         if changes and section.has_losses:
@@ -636,6 +639,9 @@ def _describe_request(approval: Approval, successor: str | None) -> Iterator[str
         grant = "Approved" if approval.request.needs_approver else "Confirmed"
         verdict = "Rejected" if approval.rejection else grant
         yield f"{verdict}{' in part' if decision.targets else ''} by {decision.principal}: {decision.reason}"
+    for lift in approval.partial_lifts:
+        changes = format_count(len(lift.targets), "change")
+        yield f"The rejection of {changes} was lifted by {lift.principal}: {lift.reason}"
     if approval.lifted:
         yield f"The rejection was lifted by {approval.lifted.principal}: {approval.lifted.reason}"
     if approval.state == "withdrawn":

@@ -11,6 +11,7 @@ import pytest
 from pydantic import SecretStr
 
 from ledger import Application, Settings
+from ledger.app.producer_backend.client import ApiClient
 from ledger.app.producer_backend.versions import VERSION
 from ledger.app.tokens import Role
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -251,6 +252,39 @@ def test_approver_rejects_one_change_approves_the_rest_and_lifts_the_rejection(
     assert (declined.returncode, "  BuiltinTag 'b'" in declined.stderr) == (3, True)
     assert "--yes" in cli.expect(64, *lift)
     assert "is lifted" in cli.expect(0, *lift, "--yes")
+
+
+def test_one_keep_is_lifted_alone_unless_the_server_is_too_old(
+    service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli = service.add_team(tmp_path)
+    cli.source(*make_tags("abc"))
+    cli.sync()
+    cli.source(*make_tags("a"))
+    waiting = cli.sync("--prune", code=7)["run"]["run_id"]
+    cli.variables |= service.approver
+    del cli.variables["APPLY_LEDGER_TOKEN"]
+    lift = ["approve", waiting, "--only", "b", "--reason", "retired", "--yes"]
+    assert "Nothing was approved" in cli.expect(3, *lift)
+    cli.expect(0, "reject", waiting, "--reason", "in use")
+    post = ApiClient.post
+
+    async def post_without_preview(client, path, result_type, body):
+        return await post(client, path.replace("lift-preview", "unknown"), result_type, body)
+
+    async def post_without_only(client, path, result_type, body):
+        return await post(client, path, result_type, body | {"only": []})
+
+    with monkeypatch.context() as patch:
+        patch.setattr(ApiClient, "post", post_without_preview)
+        assert "upgrade the server" in cli.expect(64, *lift)
+        patch.setattr(ApiClient, "post", post_without_only)
+        assert "already rejected" in cli.expect(3, *lift)
+    output = cli.expect(0, *lift)
+
+    assert "BuiltinTag 'b'" in output
+    assert "BuiltinTag 'c'" not in output
+    assert cli.read(0, "runs", "show", waiting)["approval"]["state"] == "rejected"
 
 
 def test_run_is_stopped_and_reverted_by_a_team_that_uses_an_alias(service: Service, tmp_path: Path) -> None:

@@ -86,6 +86,24 @@ async def test_nothing_is_shown_as_kept_after_the_rejection_is_lifted(net: Netwo
     assert await read_fates(approver, path) == {"spare": "kept"}
     await decide(net, approver, path, "lift")
     assert await read_fates(approver, path) == {"spare": "not deleted"}
+    for page in (path, path.removesuffix("/review")):
+        text = (await approver.get(page)).text
+        assert ">rejection lifted</span>" in text
+        assert ">rejected</span>" not in text
+        assert "The next sync proposes" not in text
+
+
+async def test_one_kept_object_is_lifted_alone(net: Network, approver: Visitor) -> None:
+    await net.sync()
+    path = await request_deletes(net, "spare", "ip2")
+    await decide(net, approver, path, "reject")
+    assert f'name="lifted" value="{net.find("spare")}"' in (await approver.get(path)).text
+    form = await approver.form(path) | {"reason": "Retired.", "lifted": net.find("spare")}
+
+    assert (await approver.send(path, form | {"decision": "lift"})).status_code == 422
+    assert (await approver.send(path, form | {"decision": "lift_selected"})).status_code == 303
+
+    assert await read_fates(approver, path) == {"spare": "not deleted", "ip2": "kept"}
 
 
 async def test_lifted_rejection_links_to_the_request_that_asks_again(net: Network, approver: Visitor) -> None:

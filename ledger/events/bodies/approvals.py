@@ -54,7 +54,8 @@ class PlanDecided(Body, ProofFields):
 
     Attributes:
         token_id: Set if the database itself has checked an approver's token.
-        targets: The changes that a rejection is limited to. Empty if the decision is about the whole plan.
+        targets: The changes that a rejection is limited to, or all that a partial lift frees. Empty if the decision is
+            about the whole plan.
     """
 
     plan_checksum: str

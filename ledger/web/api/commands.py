@@ -10,7 +10,7 @@ from ledger.app.destinations import Target
 from ledger.app.ownership import resolve
 from ledger.app.producer_backend.messages import Answer, PackedPlan
 from ledger.app.runs import decisions
-from ledger.app.runs.rejections import RejectionResult
+from ledger.app.runs.rejections import RejectedObjects, RejectionResult
 from ledger.app.runs.submit import Receipt
 from ledger.app.sync import schedules
 from ledger.app.tokens import Permission
@@ -30,6 +30,7 @@ from ledger.web.parameters import (
     BindingId,
     CommitRequest,
     FreezeRequest,
+    LiftPreviewRequest,
     PauseRequest,
     RejectionRequest,
     ResolveRequest,
@@ -114,8 +115,17 @@ async def approve_plan(
         expected_checksum=body.expected_checksum,
         token=caller.secret,
         target=Target(binding_id=binding_id),
-        confirm_lift=lambda _: body.lift,
+        only=body.only,
+        confirm_lift=lambda _: body.lift or bool(body.only),
     )
+
+
+@router.post(f"{RUN_PATH}/lift-preview", dependencies=[CAN_DECIDE])
+async def preview_lift(
+    service: Service, caller: CurrentCaller, binding_id: BindingId, run_id: RunId, body: LiftPreviewRequest
+) -> RejectedObjects:
+    """Return what lifting a rejection, or `only` a part of it, would free. Nothing is changed."""
+    return await decisions.preview_lift(service.act_as(caller), binding_id, run_id, body.only)
 
 
 @router.post(f"{RUN_PATH}/reject", dependencies=[CAN_DECIDE])

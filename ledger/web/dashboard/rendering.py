@@ -229,6 +229,7 @@ STATES: Mapping[str, State] = {
         "warn", "waiting for a decision", "Nothing is written until a person approves or rejects the plan"
     ),
     "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
+    "lifted": State("quiet", "rejection lifted", "A person has lifted the rejection of the plan"),
     "edit_kept": State("quiet", "edit kept", "A person chose to keep a manual edit in Infrahub"),
     "edit_overwritten": State("warn", "overwrote a manual edit", "The run replaced an edit that was made in Infrahub"),
     "superseded": State(

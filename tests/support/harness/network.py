@@ -113,6 +113,10 @@ class Network:
     async def reject(self, result: SyncResult, *only: str) -> None:
         await self.app.reject(get_request(result), reason="A mistake.", only=only)
 
+    def edit(self, node: str, /, **fields: Any) -> None:
+        """Change a node by hand."""
+        self.cli.sandbox.store.update(self.find(node), fields, branch="main")
+
     def read(self) -> dict[str, dict[str, Any]]:
         """Return the note and the peers of each node, all by name."""
         nodes = self.cli.sandbox.store.branches["main"].nodes
