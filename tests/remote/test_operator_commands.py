@@ -277,7 +277,7 @@ def test_one_keep_is_lifted_alone_unless_the_server_is_too_old(
 
     with monkeypatch.context() as patch:
         patch.setattr(ApiClient, "post", post_without_preview)
-        assert "upgrade the server" in cli.expect(64, *lift)
+        assert "HTTP 404" in cli.expect(1, *lift)
         patch.setattr(ApiClient, "post", post_without_only)
         assert "already rejected" in cli.expect(3, *lift)
     output = cli.expect(0, *lift)

@@ -32,17 +32,18 @@ class FreedChanges(NamedTuple):
 
 def require_rejection(approval: Approval) -> None:
     """Raise ``CommandRefusedError`` unless a request is rejected, so that a part of it can be lifted."""
+    if approval.state == "rejected":
+        return
+    run_id = approval.run_id
     if approval.state == "waiting":
-        raise CommandRefusedError(
-            f"Run {approval.run_id} is waiting, and --only can only lift a part of a rejection. Nothing was approved.",
-            next_action=f"leave out the other changes with `apply-ledger reject {approval.run_id} --only OBJECT`, "
-            "and then approve the rest",
-        ).with_page_advice("load the review again")
-    if approval.state != "rejected":
-        raise CommandRefusedError(
-            f"Run {approval.run_id} has no rejection in force, so there is nothing to lift.",
-            next_action=f"see what has become of it with `apply-ledger show {approval.run_id}`",
-        ).with_page_advice("load the review again")
+        message = f"Run {run_id} is waiting, and --only can only lift a part of a rejection. Nothing was approved."
+        advice = f"leave out the other changes with `apply-ledger reject {run_id} --only OBJECT`, and approve the rest"
+    else:
+        message = f"Run {run_id} has no rejection in force, so there is nothing to lift."
+        advice = f"see what has become of it with `apply-ledger show {run_id}`"
+    raise CommandRefusedError(
+        message, checked="the state of the run", expected="rejected", found=approval.state, next_action=advice
+    ).with_page_advice("load the review again")
 
 
 async def find_freed_changes(ledger: Ledger, binding_id: int, approval: Approval, only: Sequence[str]) -> FreedChanges:

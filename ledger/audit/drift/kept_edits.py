@@ -23,7 +23,10 @@ async def read_kept_edits(
     kept: dict[str, list[HeldChange]] = defaultdict(list)
     creates: dict[str, HeldChange] = {}
     for held in await ledger.approvals.list_kept_edits(binding_id):
-        if held.change.action == "create":
+        line = held.change.line
+        if line is not None and line.recreates is not None:
+            kept[line.recreates].append(held)
+        elif held.change.action == "create":  # A keep from before ``recreates`` was recorded has only the name.
             creates[held.target] = held
         else:
             kept[held.target].append(held)

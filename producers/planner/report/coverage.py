@@ -13,6 +13,7 @@ from typing import Any
 
 from ledger.core.text import format_duration, format_sources, join_reasons
 from ledger.lifecycle.kept_objects import Keep
+from ledger.lifecycle.kept_writes import KeptWrites
 from ledger.plan.canonical import canonical_value
 from ledger.plan.changes import PlanContent
 from ledger.plan.coverage import (
@@ -31,7 +32,7 @@ from ledger.plan.ids import NodeId
 from ledger.plan.model import DECODED, PlannedOperation
 from producers.planner.deletes.plan import DeletePlan
 from producers.planner.extract.mapping import CompiledMapping, EntryMapping
-from producers.planner.extract.records import NodeRecord, SourceRecord, format_row_number
+from producers.planner.extract.records import NodeRecord, ObjectRef, SourceRecord, format_row_number
 from producers.planner.extract.references import encode_reference
 from producers.planner.model import ComputedPlan, DesiredObject, Doubt, Draft, Matches, PlanningContext
 from producers.planner.order.changes import OrderedChanges
@@ -54,10 +55,15 @@ def build_coverage(
     # The operations of drafts and deletes have provisional tiers. These have the final ones.
     final = {operation.operation_id: operation for operation in ordered.operations}
     doubts = _index_evidence(diff.matches.doubts)
+    kept_by_others = KeptWrites(context.ledger.decisions.kept_by_others)
     lines = []
     for draft in ordered.drafts:
         tier = final[draft.operation_id].tier
-        lines.append(builder.cover_write(draft, tier, undone.notes.get(draft.record, ()), doubts.get(draft.record)))
+        line_of_write = builder.cover_write(draft, tier, undone.notes.get(draft.record, ()), doubts.get(draft.record))
+        if line_of_write.undone_edits:
+            line_of_write = _add_node_ids(line_of_write, draft, diff.matches, undone.recreated.get(draft.record))
+            line_of_write = _add_overridden_keeps(line_of_write, kept_by_others)
+        lines.append(line_of_write)
     unchanged = []
     for item in diff.unchanged:
         if problems.is_skipped(item.record):
@@ -80,6 +86,25 @@ def build_coverage(
     if context.records_deletes:
         lines += builder.cover_unmatched_nodes(diff.matches)
     return lines, unchanged
+
+
+def _add_node_ids(line: CoverageLine, draft: Draft, matches: Matches, recreates: NodeId | None) -> CoverageLine:
+    """Return the line of a write that undoes edits, with the ids by which a keep of those edits outlasts renames."""
+    new_peer_ids: dict[str, list[str | None]] = {}
+    for link in draft.operation.relationships or ():
+        if recreates is None and link.field not in line.undone_edits:
+            continue
+        object_ids = matches.get_ids(ObjectRef.build(kind, identity) for kind, identity in link.typed_peers)
+        new_peer_ids[link.field] = [item if item in matches.destination.nodes else None for item in object_ids]
+    return line.model_copy(update={"new_peer_ids": new_peer_ids, "recreates": recreates})
+
+
+def _add_overridden_keeps(line: CoverageLine, kept_by_others: KeptWrites) -> CoverageLine:
+    run_ids = kept_by_others.list_runs(line)
+    if not run_ids:
+        return line
+    note = f"a person has kept the edit in run {run_ids[-1]}"
+    return line.model_copy(update={"overridden_keeps": run_ids, "reason": join_reasons([line.reason or "", note])})
 
 
 def _index_evidence(doubts: Sequence[Doubt]) -> dict[SourceRecord, str]:

@@ -82,6 +82,10 @@ class Sheets:
         (node_id,) = (node_id for node_id, fields in self.read().items() if fields["name"] == name)
         return node_id
 
+    def edit(self, node: str, /, **fields: Any) -> None:
+        """Change a node by hand."""
+        self.cli.sandbox.store.update(self.find(node), fields, branch="main")
+
     @property
     def names(self) -> set[str]:
         return {fields["name"] for fields in self.read().values()}
