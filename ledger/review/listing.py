@@ -390,6 +390,9 @@ def _contains_words(resource: Resource, words: Sequence[set[str]], holds: Sequen
     for change in get_field_changes(resource):
         parts += [change.field, change.mask_values()]
     parts += [[item.kind, mask_fields(item.values | item.identity)] for item in resource.cascade]
+    if resource.cascade:  # Only its links say to which switch a cable or an address belongs.
+        parts.append(mask_fields(get_removed_fields(resource.cascade[0])))
+    parts.append(mask_fields(get_other_sent_fields(resource)))
     if resource.line is not None:
         for edits in (resource.line.source_edits, *resource.line.cascade_edits.values()):
             parts += [[edit.user, edit.message] for edit in edits]

@@ -31,6 +31,16 @@ async def test_group_is_rejected_across_pages_and_filters(net: Network, approver
     assert [change["identity"]["name"] for change in changes] == retired
 
 
+async def test_filter_finds_a_deleted_object_by_its_links(net: Network, approver: Visitor) -> None:
+    net.rows["c1"]["label"] = "uplink"
+    await net.sync()
+    path = await request_deletes(net, "sw1", "sw3", "c1", "ip")
+
+    changes = (await approver.get(BASE + path, params={"text": "sw1"})).json()["changes"]
+
+    assert {change["identity"]["name"] for change in changes} == {"sw1", "uplink", "ip"}
+
+
 @pytest.mark.parametrize(
     ("removed", "kept", "asked_again"),
     [

@@ -12,10 +12,13 @@ from ledger.web.problems import ProblemDetails, build_problem
 
 _ADVICE_BY_CODE: Mapping[str, str] = {
     DecisionForbiddenError.code: "ask an approver who may make this decision",
-    DeletesNotAllowedError.code: "review the deletes, and then tick “Allow deletes” in the form",
-    StalePlanError.code: "create a new plan, or tick “Allow a stale plan” under “Advanced options” in the form",
+    DeletesNotAllowedError.code: "review the deletes, and tick “Allow deletes” when you submit or resume the run",
+    StalePlanError.code: "sync again, or create a new plan",
 }
-"""The advice for all errors with a code. A finding that a run has recorded has only its code to go by."""
+"""The advice for all errors with a code. A finding that a run has recorded has only its code to go by.
+
+A run's page shows this advice too, so it must not assume that the page has a form.
+"""
 
 _TITLES_BY_CLASS: Mapping[type[ApplyLedgerError], str] = {
     LedgerUnavailableError: "The ledger cannot be reached",
