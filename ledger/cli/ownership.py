@@ -7,7 +7,9 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from datetime import UTC, datetime
 from itertools import groupby
+from operator import attrgetter
 from typing import Annotated
 
 import typer
@@ -31,15 +33,25 @@ from ledger.cli.options import (
     require_terminal,
     with_option_groups,
 )
-from ledger.cli.output import OutputFormat, format_time, print_line, print_table, stderr, write_result, write_rows
+from ledger.cli.output import (
+    OutputFormat,
+    format_time,
+    print_line,
+    print_long_table,
+    print_table,
+    stderr,
+    write_result,
+    write_rows,
+)
 from ledger.cli.targets import DestinationAndFileOptions
 from ledger.core.exit_codes import ExitCode
-from ledger.core.text import format_count
-from ledger.plan.describe import format_object, format_value
+from ledger.core.text import format_age, format_count, quote_reason
+from ledger.plan.describe import format_object, format_pair, format_value
 
 _CONFLICT_COLUMNS = ("object", "source", "value", "status")
 _DRIFT_COLUMNS = ("object", "status", "field", "written", "current", "edited_by", "source", "run_id")
-_FOLDED = ("object", "value", "written", "current", "edited_by")
+_KEPT_COLUMNS = ("object", "field", "in_Infrahub", "in_the_source")
+_FOLDED = ("object", "value", "written", "current", "edited_by", "in_Infrahub", "in_the_source")
 
 ownership = typer.Typer(help="Release or transfer a source's ownership of its data.", no_args_is_help=True)
 
@@ -267,6 +279,8 @@ def drift(
 ) -> None:
     """List the values in Infrahub that have changed since apply-ledger last wrote them.
 
+    For each edit that a person has kept, the list shows what the source has instead, and who decided, when and why.
+
     Besides manual edits and deleted objects, `drift` lists "unconfirmed" values, which no source supplies any more. An
     example is the serial number of sw1 after its row left a sheet. Check such values by hand.
     """
@@ -291,12 +305,30 @@ def _print_differences(found: Sequence[DriftView]) -> None:
 
 
 def _print_kept(found: Sequence[DriftView]) -> None:
+    """Print a table under each decision, the oldest first. Its person and its reason would not fit into every row."""
     if not found:
         return
-    rows = [_build_row(item) | {"value": format_value(item.current) if item.field else "deleted"} for item in found]
     print_line("")
     print_line(f"Left alone: {format_count(len(found), 'manual edit')} that a person chose to keep.", "bold")
-    print_table(rows, ("object", "field", "value", "kept_by", "kept_in"), folded=_FOLDED)
+    print_line("To end an edit, enter Infrahub's value in the source.")
+    by_decision = attrgetter("kept_at", "kept_in")
+    now = datetime.now(UTC)
+    for (kept_at, run_id), group in groupby(sorted(found, key=by_decision), by_decision):
+        edits = list(group)
+        first = edits[0]
+        print_line("")
+        print_line(f"Run {run_id} of source {first.kept_source}", "bold")
+        reason = quote_reason(first.kept_reason or "")
+        print_line(f"Kept by {first.kept_by}, {format_age(kept_at, now)}. Reason: {reason}")
+        print_long_table([_build_kept_row(item) for item in edits], _KEPT_COLUMNS, folded=_FOLDED)
+
+
+def _build_kept_row(item: DriftView) -> dict[str, object]:
+    if item.field is None:
+        in_source, in_infrahub = "still there", "deleted"
+    else:
+        in_source, in_infrahub = format_pair(item.source_value, item.current)
+    return _build_row(item) | {"in_Infrahub": in_infrahub, "in_the_source": in_source}
 
 
 def _print_unconfirmed(found: Sequence[DriftView]) -> None:

@@ -12,6 +12,7 @@ import json
 import re
 import unicodedata
 from collections.abc import Iterable, Sequence
+from datetime import datetime
 
 MAX_TEXT_LENGTH = 8_000
 """Maximum length of one field of an error, in characters."""
@@ -230,6 +231,12 @@ def format_rate(per_second: float) -> str:
 
 
 _UNITS = ((86400, "d"), (3600, "h"), (60, "min"), (1, "s"))
+
+
+def format_age(value: datetime, now: datetime) -> str:
+    """Format the age of a timestamp. A timestamp in the future reads "just now"."""
+    seconds = (now - value).total_seconds()
+    return "just now" if seconds < 1 else f"{format_duration(seconds)} ago"
 
 
 def format_duration(seconds: float) -> str:

@@ -10,6 +10,7 @@ from ledger.projections.projector import Projector
 from ledger.store.approvals import ApprovalQueries
 from ledger.store.branches import BranchQueries
 from ledger.store.changes import ChangeQueries
+from ledger.store.choices import ChoiceQueries
 from ledger.store.feed import FeedQueries
 from ledger.store.freezes import FreezeQueries
 from ledger.store.history import HistoryQueries
@@ -73,6 +74,7 @@ class Ledger:
             session, self.bindings, self.plans, self.projections, self.servers, self.workers, self.freezes
         )
         self.ownership = OwnershipQueries(session, self.projections)
+        self.choices = ChoiceQueries(session)
         self.syncs = SyncQueries(session, self.freezes, self.proposals, self.runs)
         self.history = HistoryQueries(session, self.servers)
         self.changes = ChangeQueries(session)

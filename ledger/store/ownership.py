@@ -14,7 +14,6 @@ from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UnavailableError
 from ledger.database.connections import Session, build_record
 from ledger.events.bodies.destination import SchemaRecorded
-from ledger.events.bodies.ownership import ConflictResolved
 from ledger.events.bodies.policy import Precedence
 from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
@@ -268,15 +267,6 @@ class OwnershipQueries:
                     status = conflict.get_status(owned.kind, ownership.precedence)
                     conflicts.append(ObjectConflict(node_id, owned, conflict, status))
         return conflicts
-
-    async def record_choices(self, binding_id: int, body: ConflictResolved) -> int:
-        """Append ``conflict.resolved`` and return its position. This needs the writer's role.
-
-        Raises:
-            CommandRefusedError: The destination requires a proven name, and the actor is unverified.
-        """
-        position: int = await self._session.fetch_value("record_choices", binding_id, body.canonical_bytes().decode())
-        return position
 
     async def count_open_conflicts(self) -> dict[DestinationBinding, int]:
         """Return the number of conflicts that nothing has decided, for each open binding with conflicts."""

@@ -357,10 +357,6 @@ where o.resolved -> wanted.field ->> wanted.source is not distinct from wanted.c
 order by o.kind collate "C", wanted.field collate "C", n.name, o.node_id, wanted.source
 offset :offset limit :limit;
 
--- name: record_choices
--- action: resolve the conflicts
-select ledger.record_choices($1, $2);
-
 -- name: taken_fields
 -- The fields of a node whose owner at a position took them from a source that still claimed a value. The versions that
 -- a branch has follow those of the default branch.

@@ -3,6 +3,7 @@
 import asyncio
 import csv
 import hashlib
+import html
 import json
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
@@ -25,6 +26,7 @@ from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, Served, listening, served
 from tests.support.web.visitors import hidden_fields, visitor
 from tests.web.browser import NARROW, chromium, open_window
+from tests.web.network import strip_tags
 
 pytestmark = pytest.mark.slow
 
@@ -277,6 +279,58 @@ async def test_stale_form_records_nothing_and_shows_the_new_value(site: Installa
     assert [item.name for item in await site.app.conflicts()] == ["b"]
 
 
+@pytest.mark.parametrize("is_written", [False, True])
+async def test_stale_form_does_not_replace_the_decision_of_a_colleague(
+    site: Installation, server: Served, is_written: bool
+) -> None:
+    async with visitor(server, Role.APPROVER) as user:
+        form = await user.form(f"/bindings/1/resolve?use=sheet:{site.find('a')}:description")
+        resolve(site, "tags", "a")
+        if is_written:
+            await sync(site, "tags")
+
+        refusal = await user.send("/bindings/1/resolve", form | {"reason": "checked"})
+
+        assert refusal.status_code == 409
+        decision = "ada (unverified user) has chosen the value of 'tags' for description of LabTag 'a'"
+        assert f'{decision}. Reason: "CHG-7".' in html.unescape(refusal.text)
+        for source in ("tags", "sheet"):
+            await sync(site, source)
+        assert site.read()["a"] == "right"
+
+        repeated = await user.send("/bindings/1/resolve", hidden_fields(refusal.text) | {"reason": "checked"})
+        assert repeated.status_code == 200
+    await sync(site, "sheet")
+    assert site.read()["a"] == "wrong"
+
+
+async def test_form_that_is_opened_from_a_stale_list_shows_the_decision(site: Installation, server: Served) -> None:
+    path = f"/bindings/1/resolve?use=sheet:{site.find('a')}:description"
+    async with visitor(server, Role.APPROVER) as user:
+        assert "Already resolved" not in (await user.get(path)).text
+        resolve(site, "tags", "a")
+        assert "Already resolved: ada (unverified user) chose the value of tags" in strip_tags(
+            (await user.get(path)).text
+        )
+
+
+async def test_stale_form_does_not_end_the_pause_of_a_colleague(site: Installation, server: Served) -> None:
+    await declare_sync(site.context, site.app.settings.sync[0])
+    await pause_sync(site.context.acting_as("ada"), NAME, reason="maintenance")
+    path, unpause = f"/syncs/{NAME}", {"command": "unpause", "reason": "done"}
+    async with visitor(server, Role.OPERATOR) as user:
+        form = await user.form(path)
+        await pause_sync(site.context.acting_as("grace"), NAME, reason="INC-9")
+
+        refusal = await user.send(path, form | unpause)
+
+        assert refusal.status_code == 409
+        assert 'grace (unverified user) has paused the sync. Reason: "INC-9".' in html.unescape(refusal.text)
+        assert (await site.get_status()).paused
+        await user.send(path, await user.form(path) | unpause)
+    assert not (await site.get_status()).paused
+
+
 async def test_choice_for_a_paused_sync_leads_to_its_controls(site: Installation, server: Served) -> None:
     await declare_sync(site.context, site.app.settings.sync[0])
     await pause_sync(site.context, NAME, reason="maintenance")
@@ -353,3 +407,21 @@ async def test_values_are_chosen_together_and_singly_on_a_phone(site: Installati
         await window.require_clean()
     await sync(site, "tags")
     assert site.read() == {"a": "right", "b": "wrong"}
+
+
+@pytest.mark.browser
+async def test_refresh_keeps_the_typed_reason_and_lets_the_shown_pause_end(site: Installation, server: Served) -> None:
+    await declare_sync(site.context, site.app.settings.sync[0])
+    await pause_sync(site.context.acting_as("ada"), NAME, reason="maintenance")
+    async with listening(server) as origin, chromium() as browser, open_window(browser, origin) as window:
+        page = window.page
+        await window.log_in(server.tokens[Role.OPERATOR], f"/syncs/{NAME}")
+        await page.get_by_label("Reason to unpause").fill("done")
+        await page.get_by_role("heading", level=1).click()
+        await pause_sync(site.context.acting_as("grace"), NAME, reason="INC-9")
+        await page.get_by_text("INC-9").wait_for()
+
+        assert await page.get_by_label("Reason to unpause").input_value() == "done"
+        await page.get_by_role("button", name="Unpause").click()
+        await page.get_by_label("Reason to pause").wait_for()
+    assert not (await site.get_status()).paused

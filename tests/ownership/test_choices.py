@@ -1,5 +1,6 @@
 """What the planner, the writer and the fold make of a person's choice. ``test_short_histories`` tries the rule."""
 
+import asyncio
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from ledger.database.errors import CommandRefusedError
 from ledger.events.bodies.ownership import ChosenValue, ConflictResolved
 from ledger.events.bodies.policy import Precedence
 from ledger.ownership.disputes import record_choice
+from ledger.store.choices import AlreadyResolvedError
 from tests.ownership.test_renamed_fields import build_schema, change_schema
 from tests.support.harness.lab import Inventory, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
@@ -177,10 +179,51 @@ async def test_choice_has_no_effect_if_a_run_changes_its_values_just_before_it_i
     await lab.sync("b", host(note="unseen"))
     chosen = ChosenValue(kind="LabHost", node_id=lab.find("h").id, field="note", source="b")
     async with lab.pipeline.open_ledger() as ledger:
-        await ledger.ownership.record_choices(
+        await ledger.choices.record(
             lab.pipeline.binding_id, ConflictResolved(choices=[chosen], shown_at=shown_at, actor="ada", reason="x")
         )
     assert (await lab.plan("b", host(note="unseen"))).conflicts == {"open": 1}
+
+
+def decide(lab: Lab, actor: str, shown_at: int, *fields: str) -> ConflictResolved:
+    choices = [ChosenValue(kind="LabHost", node_id=lab.find("h").id, field=field, source="b") for field in fields]
+    return ConflictResolved(choices=choices, shown_at=shown_at, actor=actor, reason="checked")
+
+
+async def test_only_one_of_several_simultaneous_choices_is_recorded(lab: Lab) -> None:
+    await disagree(lab)
+    binding_id = lab.pipeline.binding_id
+    async with lab.pipeline.open_ledger() as ledger:
+        shown_at = (await ledger.ownership.read(binding_id)).position
+        attempts = [ledger.choices.record(binding_id, decide(lab, actor, shown_at, "note")) for actor in "uvwxyz"]
+
+        results = await asyncio.gather(*attempts, return_exceptions=True)
+
+        [recorded] = await ledger.changes.list_resolutions([binding_id])
+    refusals = [result for result in results if isinstance(result, AlreadyResolvedError)]
+    assert [refusal.resolution for refusal in refusals] == [recorded] * 5
+
+
+async def test_repeated_choice_is_recorded_once(lab: Lab) -> None:
+    await disagree(lab)
+    binding_id = lab.pipeline.binding_id
+    async with lab.pipeline.open_ledger() as ledger:
+        body = decide(lab, "ada", (await ledger.ownership.read(binding_id)).position, "note")
+        position = await ledger.choices.record(binding_id, body)
+        assert await ledger.choices.record(binding_id, body) == position
+
+
+async def test_unseen_choice_refuses_only_the_decisions_that_include_its_field(lab: Lab) -> None:
+    await disagree(lab)
+    binding_id = lab.pipeline.binding_id
+    async with lab.pipeline.open_ledger() as ledger:
+        shown_at = (await ledger.ownership.read(binding_id)).position
+        await ledger.choices.record(binding_id, decide(lab, "ada", shown_at, "note"))
+        with pytest.raises(AlreadyResolvedError):
+            await ledger.choices.record(binding_id, decide(lab, "bob", shown_at, "size", "note"))
+        await ledger.choices.record(binding_id, decide(lab, "grace", shown_at, "size"))
+        resolutions = await ledger.changes.list_resolutions([binding_id])
+    assert [resolution.body.actor for resolution in resolutions] == ["ada", "grace"]
 
 
 async def test_write_is_credited_to_the_last_effective_choice_before_it(lab: Lab) -> None:
@@ -190,7 +233,8 @@ async def test_write_is_credited_to_the_last_effective_choice_before_it(lab: Lab
     chosen = ChosenValue(kind="LabHost", node_id=lab.find("h").id, field="note", source="b")
     async with lab.pipeline.open_ledger() as ledger:
         stale = ConflictResolved(choices=[chosen], shown_at=1, actor="stale", reason="x")
-        await ledger.ownership.record_choices(lab.pipeline.binding_id, stale)
+        # Earlier versions recorded such a choice, which is now refused.
+        await ledger._session.fetch_value("record_choices", lab.pipeline.binding_id, stale.canonical_bytes().decode())
     await lab.sync("b", host(note="b"))
     await choose(lab, "b", actor="afterwards")
     lab.edit("h", note="by hand")

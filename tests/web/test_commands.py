@@ -1,5 +1,6 @@
 """Commit, resume and stop, through the API and the dashboard's forms."""
 
+import html
 import re
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -180,6 +181,32 @@ async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(save
     assert (command.body["reason"], command.body["policy"]["allow_stale"]) == ("CHG-1", True)
 
 
+async def test_stale_form_does_not_resume_a_run_that_a_colleague_has_stopped_since(writable: WritableSite) -> None:
+    path = await writable.record_interrupted_run("run-overtaken") + "/resume"
+    plan = make_plan("run-overtaken")
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        form = await user.form(path)
+        await writable.recording.resumed(plan, 0)
+        await writable.recording.ended(plan, "run.stopped")
+
+        refusal = await user.send(path, form)
+
+        assert refusal.status_code == 409
+        assert 'has stopped the run. Reason: "lunch".' in html.unescape(refusal.text)
+        assert await writable.list_commands("run-overtaken", "resume") == []
+        assert (await user.send(path, hidden_fields(refusal.text))).status_code == 303
+
+
+async def test_page_of_a_stale_plan_advises_no_box(writable: WritableSite) -> None:
+    plan = make_plan("run-outdated")
+    await writable.recording.commit(plan, store=False)
+    await writable.recording.refused(plan)
+    async with visitor(writable.server, Role.OPERATOR) as user:
+        page = (await user.get("/bindings/1/runs/run-outdated")).text
+    assert "Sync again, or create a new plan." in page
+    assert "Allow a stale plan" not in page
+
+
 @pytest.mark.rules("G7")
 async def test_form_can_be_sent_again_after_a_lost_response(
     writable: WritableSite, monkeypatch: pytest.MonkeyPatch
@@ -192,13 +219,13 @@ async def test_form_can_be_sent_again_after_a_lost_response(
 
     async def store_and_fail(*arguments: Any, **options: Any) -> NoReturn:
         await submit_resume(*arguments, **options)
+        outage.setattr(RunQueries, "get", fail)
         await fail()
 
     async with visitor(writable.server, Role.OPERATOR) as user:
         form = await user.form(path)
         with monkeypatch.context() as outage:
             outage.setattr(InboxQueries, "submit_resume", store_and_fail)
-            outage.setattr(RunQueries, "get", fail)
             lost = await user.send(path, form)
         assert (lost.status_code, hidden_fields(lost.text)) == (503, form)
         assert "may have been stored" in lost.text

@@ -17,6 +17,7 @@ from ledger.audit.history.claims import FieldClaim, describe_claims, read_claime
 from ledger.audit.node_view import NodeView
 from ledger.core.errors import ApplyLedgerError, ConflictError, UsageError
 from ledger.core.models import Position, View
+from ledger.core.text import quote_reason
 from ledger.database.log import BindingRow
 from ledger.events.bodies.ownership import ChosenValue, ConflictResolved
 from ledger.events.bodies.policy import Precedence
@@ -26,6 +27,7 @@ from ledger.lifecycle.sync_status import SyncTarget
 from ledger.ownership.disputes import collect_disputed_values, has_same_dispute
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.describe import escape_name, format_object
+from ledger.store.choices import AlreadyResolvedError
 from ledger.store.ledger import Ledger
 
 MAX_CHOICES = 500
@@ -142,7 +144,8 @@ async def resolve_conflicts(
 
     Raises:
         UsageError: The reason is empty, or see :func:`preview_choices`.
-        ConflictError: A conflict's values have changed since ``shown_at``, or see :func:`preview_choices`.
+        ConflictError: Since ``shown_at``, a conflict's values have changed or somebody has resolved it. See also
+            :func:`preview_choices`.
     """
     validate_decision_reason(context, reason)
     ledger = await context.get_existing_ledger()
@@ -162,10 +165,25 @@ async def resolve_conflicts(
         affected_sources.update(conflict.source for conflict in owned.iter_conflicts() if conflict.field == field)
 
     body = ConflictResolved(choices=choices, shown_at=shown_at, reason=reason, **context.principal.to_fields())
-    position = await ledger.ownership.record_choices(row.id, body)
+    try:
+        position = await ledger.choices.record(row.id, body)
+    except AlreadyResolvedError as error:
+        raise _name_decision(error, previews) from None
     await ledger.projections.catch_up(row.id)
     passes = [await _start_pass(context, row, source) for source in sorted(affected_sources)]
     return ResolvedConflicts(position=position, count=len(choices), passes=passes)
+
+
+def _name_decision(error: AlreadyResolvedError, previews: Sequence[ChoicePreview]) -> ConflictError:
+    """Return the refusal that says who has decided what."""
+    chosen, decision = error.chosen, error.resolution.body
+    subjects = {(preview.selected.node_id, preview.selected.field): preview.subject for preview in previews}
+    subject = subjects[chosen.node_id, chosen.field]
+    return ConflictError(
+        f"Since the conflict was shown, {decision.principal} has chosen the value of '{chosen.source}' for {subject}."
+        f" Reason: {quote_reason(decision.reason)}.",
+        next_action="leave that decision as it is, or resolve the conflict again to replace it",
+    )
 
 
 async def _start_pass(context: Context, row: BindingRow, source: str) -> NextPass:

@@ -39,7 +39,7 @@ from ledger.infrahub.nodes import (
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.origins import Evidence, Origin, find_origin
-from ledger.plan.describe import SENSITIVE
+from ledger.plan.describe import SENSITIVE, has_peers, mask_value
 from ledger.plan.values import is_blank
 from ledger.store.history import END_OF_LOG, FieldWrite, Node
 from ledger.store.ledger import Ledger
@@ -109,10 +109,39 @@ async def _list_unconfirmed(
 
 
 def _mark_kept(view: DriftView, choices: Sequence[HeldChange]) -> DriftView:
-    for held in choices:
+    """Add the latest decision to keep an edit. ``choices`` are oldest first."""
+    for held in reversed(choices):
         if decision := held.approval.rejection:
-            return view.model_copy(update={"kept_by": str(decision.principal), "kept_in": held.approval.run_id})
+            kept = {
+                "kept_by": str(decision.principal),
+                "kept_in": held.approval.run_id,
+                "kept_at": decision.at,
+                "kept_reason": decision.reason,
+                "kept_source": held.approval.request.source,
+                "source_value": _find_source_value(view, held),
+            }
+            return view.model_copy(update=kept)
     return view
+
+
+def _find_source_value(view: DriftView, held: HeldChange) -> Any:
+    """Return the value that a source has in place of a kept edit.
+
+    A rejected value never becomes the baseline, so only the rejected write has it. The baseline does follow the source
+    for a list of links, whose other members go on syncing, and for a link that was kept at its other end.
+    """
+    line = held.change.line
+    if line is None or held.target != view.node_id or view.field not in line.differences:
+        return view.written
+    shown = line.differences[view.field]
+    is_list_of_links = any(isinstance(value, list) and has_peers(value) for value in (shown.observed, shown.desired))
+    return view.written if is_list_of_links else _mask(view.field, shown.desired)
+
+
+def _mask(field: str | None, value: Any) -> Any:
+    """Mask a secret. People pass this list on, and no plan stores a password that was typed in Infrahub."""
+    masked = mask_value(field or "", value)
+    return mask_passwords(masked, SENSITIVE) if isinstance(masked, str) else masked
 
 
 def _select_objects(
@@ -267,16 +296,14 @@ def _build_view(node: Node, item: KnownObject, field: str | None, expected: Any,
         run_id = write.run_id
         position = write.position
         repeats = write.repeats
-    if isinstance(current, str):  # No plan stores a password that was typed in Infrahub, so nothing else shows it.
-        current = mask_passwords(current, SENSITIVE)
     return DriftView(
         **NodeView.describe(node),
         field=field,
-        written=expected,
+        written=_mask(field, expected),
         source=source,
         run_id=run_id,
         position=position,
         repeats=repeats,
         status=status,
-        current=current,
+        current=_mask(field, current),
     )

@@ -11,7 +11,10 @@ from ledger.plan.coverage import EditAuthor
 
 
 class DriftView(NodeView):
-    """A field that was edited manually in Infrahub, or whose value no source supplies any more."""
+    """A field that was edited manually in Infrahub, or whose value no source supplies any more.
+
+    Values that look like secrets are masked.
+    """
 
     field: str | None = Field(description="The name of the field. Null if the entry is about the whole object.")
     written: Any = Field(description="The last value that apply-ledger wrote or confirmed in Infrahub.")
@@ -36,4 +39,12 @@ class DriftView(NodeView):
     kept_by: str | None = Field(default=None, description="Who chose to keep this manual edit, if anybody did.")
     kept_in: str | None = Field(
         default=None, description="The run that would have overwritten this manual edit, and that a person rejected."
+    )
+    kept_at: datetime | None = Field(default=None, description="When that person chose to keep the edit.")
+    kept_reason: str | None = Field(default=None, description="The reason that they gave, such as a ticket.")
+    kept_source: str | None = Field(default=None, description="The source whose value they rejected.")
+    source_value: Any = Field(
+        default=None,
+        description="If a person has kept the edit of a field, the value that `kept_source` has instead. It differs "
+        "from `written` if the source has changed since the last write.",
     )

@@ -17,11 +17,23 @@ Any ``ApplyLedgerError`` that a route raises is rendered as an error page.
 from fastapi import APIRouter, Depends
 
 from ledger.web.auth import authenticate_page
-from ledger.web.dashboard import commands, conflicts, freezes, history, home, login, objects, reverts, reviews, runs
+from ledger.web.dashboard import (
+    commands,
+    conflicts,
+    drift,
+    freezes,
+    history,
+    home,
+    login,
+    objects,
+    reverts,
+    reviews,
+    runs,
+)
 from ledger.web.dashboard.rendering import load_frame
 
 router = APIRouter()
 router.include_router(login.router)
 router.include_router(login.logout_router)
-for _pages in (home, runs, reviews, reverts, commands, objects, conflicts, history, freezes):
+for _pages in (home, runs, reviews, reverts, commands, objects, conflicts, drift, history, freezes):
     router.include_router(_pages.router, dependencies=[Depends(authenticate_page), Depends(load_frame)])

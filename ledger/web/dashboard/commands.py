@@ -20,6 +20,7 @@ from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.errors import build_page_problem
 from ledger.web.dashboard.rendering import build_run_url, href, render
+from ledger.web.dashboard.stale_forms import refuse_stale_resume
 from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest
 from ledger.web.problems import build_validation_error, get_http_status
 from ledger.web.service import Service, WebService
@@ -56,9 +57,10 @@ class CommitForm(PolicyForm):
 
 
 class ResumeForm(PolicyForm):
-    """The fields of the resume form."""
+    """The fields of the resume form. ``position`` is that of the run's last step when the form was shown."""
 
     reason: str = ""
+    position: int | None = None
     command_key: CommandKey
 
 
@@ -115,6 +117,8 @@ async def resume(
     """Resume a run from the first operation that has not succeeded."""
     try:
         body = _validate(ResumeRequest, reason=form.reason, policy=form.to_policy_fields())
+        if form.position is not None:
+            refuse_stale_resume(await service.get_run(binding_id, run_id), form.position, get_caller(request).principal)
         await service.control_run(get_caller(request), binding_id, run_id, body, form.command_key)
     except ApplyLedgerError as exc:
         return await _render_run_form(service, request, binding_id, run_id, form, exc)

@@ -143,7 +143,7 @@ async def show_resolve_form(
 async def resolve(
     request: Request, service: Service, binding_id: BindingId, form: Annotated[ResolveForm, Form()]
 ) -> Response:
-    """Record the choices and say what happens next. If a value has changed, show the form with the new one."""
+    """Record the choices and say what happens next. If a conflict has changed, show the form again."""
     caller = get_caller(request)
     caller.require_all_sources("resolve a conflict")
     context = service.act_as(caller)

@@ -22,7 +22,7 @@ from ledger.app.tokens import Caller, Permission, redact_tokens
 from ledger.audit.history.changes import label_equal_values
 from ledger.audit.history.claims import label_claim
 from ledger.core.errors import format_sentence
-from ledger.core.text import escape_text, format_duration, format_omitted, shorten_text
+from ledger.core.text import escape_text, format_age, format_duration, format_omitted, shorten_text
 from ledger.database.errors import StoreError
 from ledger.events.bodies.operations import strip_doubt
 from ledger.lifecycle.freezes import Freeze
@@ -38,6 +38,7 @@ from ledger.review.changes import format_diff
 from ledger.review.holds import group_by_cause
 from ledger.store.ledger import Ledger
 from ledger.web.dashboard.errors import build_page_problem, get_page_advice
+from ledger.web.dashboard.stale_forms import mark_pause
 from ledger.web.service import get_service
 
 MAX_URL_LENGTH = 2048
@@ -344,6 +345,7 @@ def _create_environment() -> Environment:
         "format_diff": format_diff,
         "describe_source_edits": describe_source_edits,
         "ago": format_age,
+        "mark_pause": mark_pause,
     }
     return environment
 
@@ -369,12 +371,6 @@ def format_datetime_input(value: datetime) -> str:
     if when.microsecond:
         return when.isoformat(timespec="milliseconds")
     return when.isoformat(timespec="seconds" if when.second else "minutes")
-
-
-def format_age(value: datetime, now: datetime) -> str:
-    """Format the age of a timestamp. A timestamp in the future reads "just now"."""
-    seconds = (now - value).total_seconds()
-    return "just now" if seconds < 1 else f"{format_duration(seconds)} ago"
 
 
 def format_value(value: Any) -> str:
