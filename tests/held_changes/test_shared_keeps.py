@@ -219,3 +219,18 @@ async def test_kept_link_survives_renames_of_the_peer_that_the_source_wants(shee
 
     await require_no_question(sheets, "sheets")
     assert sheets.read()[sheets.find("sw4")]["site"] == [sheets.find("fra")]
+
+
+async def test_deleted_cable_stays_deleted_when_the_rename_of_a_switch_changes_its_name(sheets: Sheets) -> None:
+    sheets.files["cables"] = "name,a,b\nsw1 to sw2,sw1__eth0,sw2__eth0\n"
+    ends = {"field": "ends", "expression": "{{ [a, b] }}"}
+    fields = [mapped("name"), mapped("ends", reference="LabPort")]
+    sheets.syncs["sheets"].append(entry("LabCable", "cables", ["name"], *fields, transforms=[ends]))
+    await sheets.sync()
+    delete(sheets, "sw1 to sw2")
+    await keep(sheets)
+
+    await rename_in_source(sheets, "sw1", "dist1")
+
+    await require_no_question(sheets, "sheets")
+    assert "dist1 to sw2" not in sheets.names

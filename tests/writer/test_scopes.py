@@ -19,7 +19,7 @@ from ledger.plan.errors import OutOfScopeError
 from ledger.plan.ids import TargetId
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.write import write_plan_artifact
-from scripts.servers.sandbox import FaultRule
+from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import SCHEMA, DocumentLab, Operation, destroy, reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline, open_branch
@@ -182,6 +182,29 @@ async def test_claim_cannot_give_its_node_another_kind(
     run_dir.mkdir(parents=True)
     write_plan_artifact(run_dir, header, [], created_at=CREATED_AT, claims=[claim])
     assert list_refused(await pipeline.apply(run_dir)) == [real_kind]
+
+
+async def test_deleted_node_of_a_recorded_kind_is_not_searched_for(pipeline: Pipeline) -> None:
+    node = TargetId(pipeline.add("LabRobot", name="red"))
+    header = PlanHeader(config_version="1", source=SOURCE, source_snapshot=[], delete_operations_computed=True)
+    claim = ClaimChange(kind="LabRobot", node=node, claim=Claim(identity=RED, values=RED))
+
+    async def apply(name: str, change: ClaimChange) -> RunOutcome:
+        run_dir = pipeline.root / SOURCE / name
+        run_dir.mkdir(parents=True)
+        write_plan_artifact(run_dir, header, [], created_at=CREATED_AT, claims=[change])
+        return await pipeline.apply(run_dir)
+
+    await apply("claim", claim)
+    pipeline.sandbox.store.delete(node, branch=pipeline.branch)
+    denial = FaultRule(
+        operation="query", kind="LabLogin", branch=pipeline.branch, answer=FaultAnswer.PERMISSION_DENIED, count=None
+    )
+    pipeline.sandbox.faults.add(denial)
+
+    outcome = await apply("gone", claim.model_copy(update={"is_gone": True}))
+
+    assert outcome.ending == "run.applied"
 
 
 async def test_unlisted_source_is_refused_if_a_scope_is_required(pipeline: Pipeline) -> None:

@@ -6,25 +6,12 @@ never claimed the port, such as a snapshot. Both have the id of sw1, so the row 
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 from ledger.infrahub.composition import Composition
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.canonical import Identity
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Matches, PlanningContext, Row
-
-
-class Deletion(NamedTuple):
-    """The manual deletion of a row's object.
-
-    Attributes:
-        node_id: The deleted node. None if only a keep tells of the deletion, and that keep has no id.
-        keep: The rejected create by which a person has kept the deletion. The source's own comes first.
-    """
-
-    node_id: str | None
-    keep: HeldChange | None
+from producers.planner.model import Deletion, Matches, PlanningContext, Row
 
 
 class AbsentObjects[T]:
