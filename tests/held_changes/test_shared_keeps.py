@@ -234,3 +234,16 @@ async def test_deleted_cable_stays_deleted_when_the_rename_of_a_switch_changes_i
 
     await require_no_question(sheets, "sheets")
     assert "dist1 to sw2" not in sheets.names
+
+
+async def test_keep_of_an_earlier_release_is_recognised_by_name(both: Sheets, monkeypatch: pytest.MonkeyPatch) -> None:
+    make_edit(both, "deletion")
+    both.edit("sw3", site=both.find("fra"))
+    with monkeypatch.context() as patch:
+        patch.setattr("producers.planner.report.coverage._add_node_ids", lambda line, *_: line)
+        await keep(both)
+
+    await rename_in_source(both, "sw4", "dist4")
+
+    await require_no_question(both, "assets", "sheets")
+    assert "eth1" not in both.names
