@@ -22,6 +22,7 @@ from ledger.audit.history.object_history import (
     History,
 )
 from ledger.audit.history.reasons import parse_reason
+from ledger.audit.history.timeline import Entry
 from ledger.cli.exports import ExportOptions, check_export_options
 from ledger.cli.history_output.attempts import print_history
 from ledger.cli.history_output.blame import print_blame
@@ -93,8 +94,8 @@ def _build_filter(
             "--actor",
             metavar="NAME",
             help="Show only changes that involve this person. A person is involved if they submitted, approved or "
-            "confirmed the plan, resumed the run before the change, kept the object, resolved a conflict, or made the "
-            "edit in the source.",
+            "confirmed the plan, resumed the run before the change, rejected the plan, lifted a rejection, resolved a "
+            "conflict, or made the edit in the source.",
         ),
     ] = None,
     reason: Annotated[
@@ -103,7 +104,7 @@ def _build_filter(
             "--reason",
             metavar="TEXT",
             help="Show only changes whose reason contains these whole words, such as a ticket number. The search "
-            "covers runs, approvals, resumptions, kept objects, resolved conflicts and the source's change log "
+            "covers runs, approvals, resumptions, rejections, lifts, resolved conflicts and the source's change log "
             "messages.",
         ),
     ] = None,
@@ -132,14 +133,15 @@ def history(
     ] = HistoryFormat.TABLE,
     verbose: VerboseOption = False,
 ) -> None:
-    """Show what was written, by whom, why, and who approved it.
+    """Show what was written, kept or rejected, by whom, why, and who approved it.
 
     A terminal shows the latest changes, newest first. Output to a pipe or a file contains all changes, oldest first.
 
     `history sw1` also covers the ports of sw1. It includes attempts that wrote nothing, except in CSV and HTML output.
 
     The table has one line for each deleted object. With --verbose, it has a line for each of the object's fields, and
-    `history sw1` shows event numbers and ids. The other formats always contain everything.
+    `history sw1` shows event numbers and ids. The other formats always have every field. NDJSON, and JSON without an
+    OBJECT, have only writes.
 
     WHEN is an ISO 8601 date or time (UTC by default), or an event's number in the log.
     """
@@ -196,28 +198,26 @@ async def _write_history(selected: HistoryReader, where: ChangeFilter, output: H
     if output is HistoryFormat.HTML:
         await _write_file(selected.stream_report())
     elif output is HistoryFormat.CSV:
-        kept = await selected.list_kept_objects() if where.is_search else []
-        await _write_file(stream_csv(await _open_pages(selected), kept))
+        await _write_file(stream_csv(await _open_pages(selected)))
     elif where.selector is not None:
         _write_attempts(await selected.list_attempts(where.selector), OutputFormat(output), verbose=verbose)
     elif output is HistoryFormat.TABLE:
-        await print_period(selected, where, verbose=verbose)
+        await print_period(selected, verbose=verbose)
     elif output is HistoryFormat.JSON:
-        await _write_file(_stream_array(await _open_pages(selected)))
+        await _write_file(_stream_array(_iter_writes(await _open_pages(selected))))
     else:
         pages = await _open_pages(selected)
         write_stream_header("changes")
-        async for page in pages:
-            for change in page:
-                write_record_line(change.model_dump(mode="json"))
+        async for change in _iter_writes(pages):
+            write_record_line(change.model_dump(mode="json"))
 
 
-async def _open_pages(selected: HistoryReader) -> AsyncIterator[list[FieldChange]]:
+async def _open_pages(selected: HistoryReader) -> AsyncIterator[list[Entry]]:
     """Read the first page now, so that a filter which the server refuses leaves no header on stdout."""
-    pages = selected.iter_pages()
-    first: list[FieldChange] = await anext(pages, [])
+    pages = selected.iter_timeline()
+    first: list[Entry] = await anext(pages, [])
 
-    async def iter_all() -> AsyncIterator[list[FieldChange]]:
+    async def iter_all() -> AsyncIterator[list[Entry]]:
         yield first
         async for page in pages:
             yield page
@@ -230,13 +230,20 @@ async def _write_file(chunks: AsyncIterator[str]) -> None:
         get_stdout().write(chunk)
 
 
-async def _stream_array(pages: AsyncIterator[list[FieldChange]]) -> AsyncIterator[str]:
+async def _iter_writes(pages: AsyncIterator[list[Entry]]) -> AsyncIterator[FieldChange]:
+    """Leave out the notes. Scripts take each record of a period's JSON and NDJSON for a write."""
+    async for page in pages:
+        for entry in page:
+            if isinstance(entry, FieldChange):
+                yield entry
+
+
+async def _stream_array(changes: AsyncIterator[FieldChange]) -> AsyncIterator[str]:
     yield "["
     separator = "\n"
-    async for page in pages:
-        for change in page:
-            yield separator + escape_json(change.model_dump_json(indent=2))
-            separator = ",\n"
+    async for change in changes:
+        yield separator + escape_json(change.model_dump_json(indent=2))
+        separator = ",\n"
     yield "\n]\n"
 
 

@@ -41,6 +41,16 @@ class StoredArtifact:
         record = json.loads(self.manifest).get("coverage")
         return CoverageRecord.model_validate(record) if record else None
 
+    def parse_part(self, operations: Sequence[str], coverage: Sequence[str]) -> PlanArtifact:
+        """Return a plan that has this manifest, but only some lines of its operations and of its coverage report."""
+        document = json.loads(self.manifest)
+        return PlanArtifact(
+            manifest=parse_manifest(document),
+            manifest_document=document,
+            operations=tuple(PlannedOperation.model_validate_json(line) for line in operations),
+            raw=RawPlanArtifact(Path(self.run_id), {COVERAGE_FILE: "".join(coverage).encode()}),
+        )
+
 
 @dataclass(frozen=True, slots=True)
 class PlanExcerpt:
@@ -247,13 +257,20 @@ class PlanQueries:
         if stored is None:
             raise _not_stored_error(run_id)
         rows = await self._session.fetch_all("repair_lines", bytes.fromhex(stored.checksum), targets)
-        document = json.loads(stored.manifest)
-        return PlanArtifact(
-            manifest=parse_manifest(document),
-            manifest_document=document,
-            operations=tuple(PlannedOperation.model_validate_json(row["operation"]) for row in rows),
-            raw=RawPlanArtifact(Path(run_id), {COVERAGE_FILE: "".join(row["coverage"] for row in rows).encode()}),
-        )
+        return stored.parse_part([row["operation"] for row in rows], [row["coverage"] for row in rows])
+
+    async def read_part(
+        self, binding_id: int, run_id: str, operations: Sequence[str], coverage: Sequence[str]
+    ) -> PlanArtifact:
+        """Return the part of a run's plan that consists of some of its stored lines, each in the order of its file.
+
+        Raises:
+            StoreError: The plan has not been stored.
+        """
+        stored = await self.get_artifact(binding_id, run_id)
+        if stored is None:
+            raise _not_stored_error(run_id)
+        return await asyncio.to_thread(stored.parse_part, operations, coverage)
 
     async def store_detail(self, data: bytes) -> str:
         """Store an event's detail, and return its SHA-256 in hex. The event itself contains only this digest."""

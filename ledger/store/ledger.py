@@ -17,6 +17,7 @@ from ledger.store.history import HistoryQueries
 from ledger.store.inbox import InboxQueries
 from ledger.store.links import LinkQueries
 from ledger.store.lost_events import LossQueries
+from ledger.store.notes import NoteQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.policies import PolicyQueries
 from ledger.store.proposals import ProposalQueries
@@ -78,6 +79,7 @@ class Ledger:
         self.syncs = SyncQueries(session, self.freezes, self.proposals, self.runs)
         self.history = HistoryQueries(session, self.servers)
         self.changes = ChangeQueries(session)
+        self.notes = NoteQueries(session)
         self.links = LinkQueries(session)
         self.feed = FeedQueries(session)
         self.losses = LossQueries(session)

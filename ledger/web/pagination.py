@@ -16,7 +16,8 @@ from typing import Annotated, Any
 from pydantic import AfterValidator, AwareDatetime
 from starlette.responses import Response, StreamingResponse
 
-from ledger.audit.history.changes import ChangeFilter, FieldChange, list_changes
+from ledger.audit.history.changes import ChangeFilter
+from ledger.audit.history.timeline import Entry, list_timeline
 from ledger.core.errors import UsageError
 from ledger.core.models import Page
 from ledger.lifecycle.run import Run
@@ -84,14 +85,14 @@ async def paginate_operations(
     return build_page(operations, limit, scope, lambda operation: (operation.ordinal,))
 
 
-async def paginate_changes(
+async def paginate_timeline(
     ledger: Ledger, where: ChangeFilter, selection: Selection, cursor: str | None, limit: int, *, newest_first: bool
-) -> Page[FieldChange]:
+) -> Page[Entry]:
     """Return a page of ``selection``. The cursor belongs to ``where`` and the order, so it outlasts new events."""
     scope = ["changes", selection.binding.id, newest_first, *astuple(where)]
     after = ChangeKey(*decode_cursor(cursor, scope, (int, int, str, str))) if cursor else None
-    changes = await list_changes(ledger, selection, after=after, limit=limit + 1, newest_first=newest_first)
-    return build_page(changes, limit, scope, lambda change: change.key)
+    entries = await list_timeline(ledger, selection, after=after, limit=limit + 1, newest_first=newest_first)
+    return build_page(entries, limit, scope, lambda entry: entry.key)
 
 
 async def stream_download(chunks: AsyncIterator[str], extension: str, *, prefix: str = "") -> Response:

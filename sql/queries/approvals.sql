@@ -34,19 +34,6 @@ select array(
                                   where i.binding_id = $1 and i.run_id = r.run_id and i.kind = 'commit') = any($2))
     order by r.position);
 
--- name: rejected_deletes
--- The runs that have ever been rejected, and whose plan would have removed one of the nodes $2, or any node if that is
--- null. Only the lines of deletes are parsed.
-select array(
-    select r.run_id from ledger.event r
-    join ledger.artifact a on (a.binding_id, a.run_id) = (r.binding_id, r.run_id)
-    where r.binding_id = $1 and r.kind = 'plan.rejected' and exists (
-        select from ledger.plan_operation o
-        cross join lateral json_array_elements(
-            case when strpos(o.line, '"cascade":[') > 0 then o.line::json -> 'cascade' end) as removed
-        where o.plan_checksum = a.plan_checksum and ($2::text[] is null or removed ->> 'id' = any($2)))
-    order by r.position);
-
 -- name: approval_events
 -- The events that determine the approvals of the runs $2, run by run.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,

@@ -3,7 +3,6 @@
 import csv
 import html
 import io
-import json
 import re
 from datetime import timedelta
 from pathlib import Path
@@ -190,7 +189,7 @@ async def test_hostile_text_is_no_formula_in_csv_and_no_markup_in_the_report(rec
         assert [cell for cell in cells if cell.lstrip().startswith(("=", "+", "-", "@"))] == []
     _, note, _ = csv.DictReader(io.StringIO(text))
     assert (note["name"], note["committer"], note["committer_proof"]) == ("'=1+1", "'@ada", "claim")
-    assert (note["old"], json.loads(note["new"])) == ("", "<script>\n=2")
+    assert (note["old"], note["new"]) == ("", r"<script>\u000a=2")
     assert "<script>" in (await read_report(ledger))["all"]
 
 

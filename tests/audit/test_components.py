@@ -77,7 +77,7 @@ class Inventory:
                 attempts += item.entries
 
         # The list of changes is a second view of the same history, without the failed attempts.
-        changed_by = {change.source async for page in selected.iter_pages() for change in page}
+        changed_by = {change.source async for page in selected.iter_timeline() for change in page}
         assert changed_by == {attempt.source for attempt in attempts if attempt.outcome != "failed"}
 
         attempts.sort(key=lambda attempt: attempt.position)

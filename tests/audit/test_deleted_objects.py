@@ -265,7 +265,7 @@ async def test_deleted_object_has_one_line_unless_verbose(scene: Scene, command:
     assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
 
     # The fields of an object span several pages.
-    command.monkeypatch.setattr("ledger.audit.history.changes.PAGE_SIZE", 1)
+    command.monkeypatch.setattr("ledger.audit.history.timeline.PAGE_SIZE", 1)
     assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)
     command.monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     assert (await command.run(*history)).count("  delete  ") == len(deleted_ids)

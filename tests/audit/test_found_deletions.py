@@ -49,7 +49,7 @@ async def test_kept_object_is_shown_as_deleted_everywhere(net: Network, private_
     [history] = await net.app.history(node_id)
     [found] = history.found_deletions
     assert found.run_id == run_id
-    assert history.list_timeline()[0] == found
+    assert history.list_timeline()[0].action == "found_deleted"
     for origin in ((), ("--export", "evidence")):
         [state] = net.cli.read(0, "replay", "--state", "--identity", node_id, *origin)
         assert state["found_deletion"]["run_id"] == run_id

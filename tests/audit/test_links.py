@@ -115,7 +115,7 @@ class Network(RevertLab, DeliveryLab):
         assert where.selector is not None
         [history] = await selected.list_attempts(where.selector)
         runs = {item.run_id for part in (history, *history.components) for item in part.entries}
-        assert runs == {change.run_id async for page in selected.iter_pages() for change in page}
+        assert runs == {change.run_id async for page in selected.iter_timeline() for change in page}
         return runs
 
     async def require_same_links(self) -> None:

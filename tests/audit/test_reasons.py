@@ -86,7 +86,7 @@ async def select(ledger: Ledger, reason: str) -> SelectedHistory:
 )
 async def test_changes_and_attempts_match_whole_words(ledger: Ledger, reason: str, expected: list[str]) -> None:
     selected = await select(ledger, reason)
-    assert [change.name async for page in selected.iter_pages() for change in page] == expected
+    assert [change.name async for page in selected.iter_timeline() for change in page] == expected
     for name in RUNS:
         [history] = await selected.list_attempts(parse_selector([name]))
         assert bool(history.entries) == (name in expected), name
@@ -103,7 +103,7 @@ async def test_sql_example_finds_the_same_changes(dsns: dict[str, str]) -> None:
 
 async def test_message_selects_only_the_fields_of_its_edit(ledger: Ledger, dsns: dict[str, str]) -> None:
     selected = await select(ledger, "CHG-77")
-    assert [change.field async for page in selected.iter_pages() for change in page] == ["note"]
+    assert [change.field async for page in selected.iter_timeline() for change in page] == ["note"]
     async with connection_to(dsns["reader"]) as connection:
         rows = await connection.fetch(QUERIES["What did change CHG-1002 change?"].replace("CHG-1002", "CHG-77"))
     assert [row["field"] for row in rows] == ["note"]

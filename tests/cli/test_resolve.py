@@ -116,7 +116,7 @@ async def test_only_the_chosen_write_names_the_person_and_is_found_by_the_ticket
     write(site, "tags", "right", community="not chosen")
     site.cli.sync("--actor", "bob", "--reason", "NIGHTLY")
 
-    chosen = [("a", '"right"', "ada", "CHG-7")]
+    chosen = [("a", "right", "ada", "CHG-7")]
     statement = '"right" (chosen by ada (unverified user): "CHG-7")'
     for options in ("--reason chg-7", "--actor ada", "--actor ada --reason NIGHTLY", "--actor bob --reason CHG-7"):
         assert list_history(site, *options.split()) == chosen
@@ -200,7 +200,7 @@ async def test_chosen_values_are_proposed_and_a_changed_mind_withdraws_one(site:
     proposals.merge(proposals.items[-1].id)
     for source in ("sheet", "tags"):
         assert (await sync(site, source, policy=PROPOSE)).plan.conflicts == {"overruled": 1}
-    assert list_history(site, "--branch", "main", "--reason", "CHG-7") == [("a", '"right"', "ada", "CHG-7")]
+    assert list_history(site, "--branch", "main", "--reason", "CHG-7") == [("a", "right", "ada", "CHG-7")]
     assert "chosen by ada" in site.cli.expect(0, "history", "a", "--branch", "main")
     assert site.read() == {"a": "right", "b": "wrong"}
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}

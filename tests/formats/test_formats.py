@@ -3,8 +3,10 @@
 import asyncio
 import json
 import os
+import re
 import shutil
 import tomllib
+from collections import Counter
 from collections.abc import AsyncIterator
 from datetime import timedelta
 from itertools import pairwise
@@ -14,18 +16,20 @@ import pytest
 from packaging.version import Version
 
 from ledger.app.worker.notifications.notifier import Notifier
+from ledger.audit.history.changes import ChangeFilter, resolve_filter
 from ledger.audit.history.object_history import History, get_blame, list_histories
 from ledger.audit.integrity.checkpoint import read_checkpoint
 from ledger.audit.integrity.export import EVENTS_FILE, open_export, verify_export
 from ledger.audit.integrity.keys import load_public_key
 from ledger.audit.integrity.projections import verify_projections
 from ledger.audit.integrity.verify import verify_binding
+from ledger.audit.report.render import stream_report
 from ledger.core.trigger_reasons import split_reasons
 from ledger.database.connections import load_migrations
 from ledger.database.migrate import migrate
 from ledger.database.queries import get_sql_dir
 from ledger.events.bodies.approvals import ApprovalRequested
-from ledger.events.catalog import EVENT_KINDS
+from ledger.events.catalog import EVENT_KINDS, EventKind
 from ledger.lifecycle.run import Run
 from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
 from ledger.plan.read import load_plan_artifact, require_applicable
@@ -142,6 +146,43 @@ async def test_export_verifies_against_its_checkpoint(release: Path) -> None:
         assert (exported.binding, bool(merged)) == (checkpoint.binding, True)
         assert await ledger.projections.get_position(exported.id) == report.head_position
         assert (await verify_binding(ledger, checkpoint.binding)).problems == []
+
+
+def find_repeated_writes(release: Path) -> set[int]:
+    """Return the positions of the writes that were sent again after their effect had been seen. They are no changes."""
+    seen, repeats = set(), set()
+    for event in map(json.loads, (release / "export" / EVENTS_FILE).read_bytes().splitlines()):
+        operation = (event["run_id"], event["operation_id"])
+        if event["kind"] == "write.observed" and event["body"]["effect"] == "seen":
+            seen.add(operation)
+        elif event["kind"].startswith("operation.") and operation in seen:
+            repeats.add(event["position"])
+    return repeats
+
+
+@each_release
+@pytest.mark.slow
+async def test_report_of_an_export_lists_the_recorded_writes_and_every_rejection(release: Path) -> None:
+    async with open_export(release / "export") as ledger:
+        exported, *_ = await ledger.bindings.list_all()
+        [selection] = await resolve_filter(ledger, [exported], ChangeFilter())
+        report = "".join([chunk async for chunk in stream_report(ledger, ChangeFilter(), selection)])
+        kinds = [EventKind.PLAN_REJECTED, EventKind.REJECTION_LIFTED]
+        decisions = await ledger.events.list_of_kinds(exported.id, 0, exported.head_position, kinds, limit=None)
+    changes, _, notes = report.partition('id="changes"')[2].partition('id="notes"')
+
+    listed: Counter[tuple[str, str]] = Counter()
+    for position, action, fields in re.findall(r"event (\d+)</div></td>\n<td>(\w+)(.*?)</tr>", changes, re.DOTALL):
+        listed[position, action] += len(re.findall(r'<span class="soft">\w+:</span>', fields))
+    recorded: Counter[tuple[str, str]] = Counter()
+    repeats = find_repeated_writes(release)
+    for line in json.loads((release / "summary.json").read_text())["writes"]:
+        binding_id, position, action, *_ = line.split()
+        if binding_id == "1" and int(position) not in repeats:
+            recorded[position, action] += 1
+    assert listed == recorded
+    noted = {int(position) for position in re.findall(r"event (\d+)</div></td>\n<td>(?:kept|rejected|lifted)", notes)}
+    assert noted == {event.position for event in decisions}
 
 
 @each_release

@@ -120,7 +120,7 @@ async def require_same_history_in_export(context: Context, folder: Path) -> None
 
 async def _read_csv(context: Context, **origin: Any) -> list[str]:
     async with open_history(context, ChangeFilter(), **origin) as selected:
-        return "".join([chunk async for chunk in stream_csv(selected.iter_pages())]).splitlines()
+        return "".join([chunk async for chunk in stream_csv(selected.iter_timeline())]).splitlines()
 
 
 def _read_values(nodes: Mapping[str, Node]) -> Values:

@@ -185,7 +185,7 @@ def test_reports_and_mistakes_are_the_same(
     service: Service, team: RemoteTeam, monkeypatch: pytest.MonkeyPatch, command: str, code: int, text: str
 ) -> None:
     monkeypatch.setattr("ledger.app.operator_backend.remote.MAX_PAGE_SIZE", 2)
-    for module in ("ledger.app.operator_backend.remote", "ledger.audit.history.changes"):
+    for module in ("ledger.app.operator_backend.remote", "ledger.audit.history.timeline"):
         monkeypatch.setattr(f"{module}.PAGE_SIZE", 5)
     arguments = shlex.split(command.format(**vars(team), branch=team.cli.branch, ending=team.waiting[-7:]))
     with_token = team.cli.expect(code, *arguments)

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
 from itertools import pairwise
-from typing import Any, Self
+from typing import Any, Protocol, Self
 
 from pydantic import Field
 
@@ -22,7 +22,6 @@ from ledger.audit.history.choices import find_choices_of_writes, list_chosen_wri
 from ledger.audit.history.components import find_components
 from ledger.audit.history.links import list_link_changes
 from ledger.audit.history.lookup import Notify, find_nodes, require_known_kind
-from ledger.audit.history.object_history import ValueChange
 from ledger.audit.history.people import find_person
 from ledger.audit.history.reasons import build_reason_pattern
 from ledger.audit.history.resumptions import find_resumption, list_resumed_periods, read_starts
@@ -74,11 +73,6 @@ class ChangeFilter:
             object.__setattr__(self, "source", self.source.strip())
         if self.kind is not None:
             object.__setattr__(self, "kind", self.kind.strip())
-
-    @property
-    def is_search(self) -> bool:
-        """Whether it asks for a person or a ticket. Such a history also lists the objects that were kept."""
-        return self.actor is not None or self.reason is not None
 
     def with_object(self, terms: Sequence[str | Identity]) -> Self:
         """Return the filter for the object that ``terms`` name, as in ``parse_selector``. ``kind`` helps to find it."""
@@ -184,7 +178,20 @@ class FieldChange(Maskable):
         return self.model_copy(update={"old": old, "new": new, "peer_ids": peer_ids})
 
 
-def label_equal_values(change: FieldChange | ValueChange) -> str | None:
+class _OldAndNew(Protocol):
+    """A written field, in the history of a period or of an object."""
+
+    @property
+    def old(self) -> Any: ...
+
+    @property
+    def new(self) -> Any: ...
+
+    @property
+    def is_old_checked(self) -> bool: ...
+
+
+def label_equal_values(change: _OldAndNew) -> str | None:
     """Return the note to show instead of a checked old value that equals the new one, or else None."""
     if not change.is_old_checked or not same_bytes(change.old, change.new):
         return None

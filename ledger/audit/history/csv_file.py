@@ -8,7 +8,8 @@ from datetime import datetime
 from typing import Any
 
 from ledger.audit.history.changes import FieldChange
-from ledger.audit.history.keeps import KeptObject
+from ledger.audit.history.notes import Note
+from ledger.audit.history.timeline import Entry
 from ledger.core.principal import join_principals
 from ledger.core.text import escape_text
 from ledger.events.commit import format_utc
@@ -23,28 +24,27 @@ CSV_COLUMNS = (
     "old_checked", "found_name", "stated_edited_by", "stated_edited_at",
     "source_edited_by", "source_edited_at", "source_message", "mapping_changed", "approval_reason",
     "chooser", "chooser_proof", "chosen_at", "choice_reason", "resumer", "resumer_proof", "resume_reason",
-    "triggered_by",
+    "triggered_by", "entry", "change", "kept_value", "rejected_value",
 )
 # fmt: on
 _FORMULA = re.compile(r"""[ "]*[-+=@－＋＝＠]""")
 
 
-async def stream_csv(pages: AsyncIterator[list[FieldChange]], kept: Sequence[KeptObject] = ()) -> AsyncIterator[str]:
-    """Yield pages of changes, and then the kept objects, as CSV.
+async def stream_csv(pages: AsyncIterator[Sequence[Entry]]) -> AsyncIterator[str]:
+    """Yield pages of entries as CSV. The column ``entry`` tells the writes from the other rows.
 
     Cells are escaped, so that a spreadsheet does not run them as formulas.
     """
     yield _encode_csv([CSV_COLUMNS])
     async for page in pages:
-        yield _encode_csv(_list_cells(change) for change in page)
-    if kept:
-        yield _encode_csv(_list_kept_cells(item) for item in kept)
+        yield _encode_csv(_list_note_cells(entry) if isinstance(entry, Note) else _list_cells(entry) for entry in page)
 
 
 def _list_cells(change: FieldChange) -> list[Any]:
     cells: dict[str, Any] = vars(change) | {
-        "old": format_value(change.old, limit=None) if change.is_old_known else None,
-        "new": format_value(change.new, limit=None),
+        "entry": "write",
+        "old": _format_field_value(change.old) if change.is_old_known else None,
+        "new": _format_field_value(change.new),
         "confirmed": "yes" if change.confirmed else "no",
         "mapping_changed": "yes" if change.is_mapping_changed else "no",
         "triggered_by": join_principals(change.triggered_by),
@@ -77,25 +77,28 @@ def _list_cells(change: FieldChange) -> list[Any]:
     return [cells.get(column) for column in CSV_COLUMNS]
 
 
-def _list_kept_cells(item: KeptObject) -> list[Any]:
-    node, keep, decision = item.node, item.keep, item.keep.decision
-    cells = {
-        "time": decision.at,
-        "action": "kept",
-        "kind": node.kind,
-        "name": node.name,
-        "source": keep.source,
-        "run_id": keep.run_id,
-        "node_id": node.node_id,
-        "url": node.url,
-        "branch": node.branch,
-        "position": keep.position,
-        "chooser": decision.principal.name,
-        "chooser_proof": decision.principal.proof,
-        "chosen_at": decision.at,
-        "choice_reason": decision.reason,
-    }
+def _list_note_cells(note: Note) -> list[Any]:
+    """Leave ``old`` and ``new`` empty, so that no lookup takes a rejected value for a written one."""
+    cells: dict[str, Any] = vars(note) | {"reason": None, "kept_value": None, "rejected_value": None}
+    cells["triggered_by"] = join_principals(note.triggered_by)
+    name, proof = note.principal.name, note.principal.proof
+    if note.is_decision:
+        cells |= {"entry": "decision", "chooser": name, "chooser_proof": proof}
+        cells |= {"chosen_at": note.time, "choice_reason": note.reason}
+    else:
+        cells |= {"entry": "finding", "committer": name, "committer_proof": proof, "reason": note.reason}
+    if note.has_values:
+        cells["kept_value"] = _format_field_value(note.kept_value)
+        cells["rejected_value"] = _format_field_value(note.rejected_value)
+    if author := note.edit_author:
+        cells["stated_edited_by"] = author.account
+        cells["stated_edited_at"] = author.edited_at
     return [cells.get(column) for column in CSV_COLUMNS]
+
+
+def _format_field_value(value: Any) -> str:
+    """Return a text as it is, so that a spreadsheet can look it up."""
+    return value if isinstance(value, str) else format_value(value, limit=None)
 
 
 def _encode_csv(rows: Iterable[Sequence[Any]]) -> str:

@@ -124,10 +124,12 @@ async def get_node(ledger: Ledger, binding_id: int, key: str) -> Node:
     Raises:
         NotFoundError: The ledger has no such object.
     """
-    matches = await _match_id(ledger, [binding_id], None, key)
-    if not matches:
+    nodes = [match.node for match in await _match_id(ledger, [binding_id], None, key)]
+    if not nodes and not UNSTORABLE.search(key):
+        nodes = await ledger.notes.find_rejected_objects([binding_id], key=key, limit=1)
+    if not nodes:
         raise NotFoundError(f"The ledger has no object {escape_name(key)}.", next_action="search for it by name")
-    return matches[0].node
+    return nodes[0]
 
 
 async def find_nodes(
@@ -136,7 +138,8 @@ async def find_nodes(
     """Return every object that has had the selected name. The one that has it now comes first.
 
     There are several if the name exists on several bindings, or has passed from one object to another. If no
-    object has had the name, it is taken for a value, such as a serial number, and ``notify`` is told so.
+    object has had the name, it is taken for a value, such as a serial number, and ``notify`` is told so. The last
+    resort is an object that only a rejected plan names.
 
     Raises:
         AmbiguousNameError: The selector fits different names, or is a value of different objects.
@@ -151,7 +154,33 @@ async def find_nodes(
         return await find_nodes(ledger, binding_ids, replace(parse_selector([name]), kind=selector.kind), notify)
     # A value can begin with a word that looks like a kind, as in "PowerEdge R640".
     has_kind = len(readings) > 1 and readings[-1].kind in await ledger.history.list_node_kinds(binding_ids)
-    return await _find_by_value(ledger, binding_ids, readings[-1] if has_kind else selector, notify)
+    reading = readings[-1] if has_kind else selector
+    nodes = await _find_by_value(ledger, binding_ids, reading, notify)
+    nodes = nodes or await _find_in_rejected_plans(ledger, binding_ids, readings)
+    if not nodes:
+        raise await _explain_miss(ledger, binding_ids, reading)
+    return nodes
+
+
+async def _find_in_rejected_plans(
+    ledger: Ledger, binding_ids: Sequence[int], readings: Sequence[ObjectSelector]
+) -> list[Node]:
+    """Return the objects with the selected name that no run has seen, such as one whose create was rejected."""
+    for selector in readings:
+        leaves = [leaf for value in selector.identity.values() for leaf in iter_leaves(value)]
+        text = max(leaves or selector.name.split(" / "), key=len)
+        if not text or UNSTORABLE.search(selector.name + text):
+            continue
+        nodes = await ledger.notes.find_rejected_objects(
+            binding_ids, key=selector.name or None, text=text, limit=_MAX_IDENTITIES
+        )
+        candidates = [_match_own_name(node) for node in nodes if selector.kind in (None, node.kind)]
+        matches = [match for match in candidates if match.node.key == selector.name]
+        if not matches and selector.identity:
+            matches = [match for match in candidates if has_fields(match.identity, selector.identity)]
+        if matches := matches or match_name(selector.name, candidates):
+            return _require_one_name(selector, matches)
+    return []
 
 
 async def _find_by_name(ledger: Ledger, binding_ids: Sequence[int], selector: ObjectSelector) -> list[Node]:
@@ -167,6 +196,11 @@ async def _find_by_name(ledger: Ledger, binding_ids: Sequence[int], selector: Ob
     if not matches and identity:
         matches = await _match_through_renamed_peer(ledger, binding_ids, kind, identity)
 
+    return _require_one_name(selector, matches)
+
+
+def _require_one_name(selector: ObjectSelector, matches: Sequence[NameMatch]) -> list[Node]:
+    """Return the objects of some matches. Raise ``AmbiguousNameError`` unless they have all had the same name."""
     nodes = [match.node for match in _keep_first_per_node(matches)]
     if nodes and not _share_one_name(matches):
         raise _build_ambiguous_error(f"'{selector}' matches several objects", nodes)
@@ -176,7 +210,7 @@ async def _find_by_name(ledger: Ledger, binding_ids: Sequence[int], selector: Ob
 async def _find_by_value(
     ledger: Ledger, binding_ids: Sequence[int], selector: ObjectSelector, notify: Notify | None
 ) -> list[Node]:
-    """Return the one object that has or had a value, which is given alone or as ``FIELD=VALUE``."""
+    """Return the one object, if any, that has or had a value. That is given alone or as ``FIELD=VALUE``."""
     search = partial(search_values, ledger, kind=selector.kind, binding_ids=binding_ids, limit=_MAX_NAMES)
     value = selector.name
     matches = await search(value)
@@ -184,7 +218,7 @@ async def _find_by_value(
         field, _, value = selector.name.partition("=")
         matches = await search(value, field=field)
     if not matches:
-        raise await _explain_miss(ledger, binding_ids, selector)
+        return []
 
     # One object is in each branch that has written it, and has a new node id once it is deleted and created again.
     nodes = [match.node for match in matches]
@@ -235,7 +269,11 @@ async def _match_id(ledger: Ledger, binding_ids: Sequence[int] | None, kind: str
     if not nodes and _OBJECT_KEY.fullmatch(key):
         return await ledger.history.match_names(binding_ids, kind, key=bytes.fromhex(key), limit=_MAX_NAMES)
     nodes = [node for node in nodes if kind in (None, node.kind)]
-    return [NameMatch(node=node, name=node.name, identity=node.identity) for node in nodes]
+    return [_match_own_name(node) for node in nodes]
+
+
+def _match_own_name(node: Node) -> NameMatch:
+    return NameMatch(node=node, name=node.name, identity=node.identity)
 
 
 async def _match_name(ledger: Ledger, binding_ids: Sequence[int], kind: str | None, name: str) -> list[NameMatch]:

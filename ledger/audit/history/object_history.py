@@ -2,8 +2,8 @@
 
 The command line, the Python API, the HTTP API and the dashboard all use the models in this module.
 
-The data comes from the ledger, not from Infrahub. A manual edit in Infrahub therefore appears only if a person has
-chosen to keep the edit, or if a sync later found the same value in the source.
+The data comes from the ledger, not from Infrahub. A manual edit in Infrahub therefore appears only if a run has
+overwritten it, if a person has chosen to keep it, or if a sync later found the same value in the source.
 """
 
 from collections import Counter, defaultdict
@@ -12,7 +12,7 @@ from datetime import datetime
 from itertools import chain
 from typing import Any, Literal, Self
 
-from pydantic import Field
+from pydantic import Field, computed_field
 
 from ledger.audit.history.choices import find_choices_of_writes, read_chosen_values
 from ledger.audit.history.claims import (
@@ -26,12 +26,15 @@ from ledger.audit.history.claims import (
 )
 from ledger.audit.history.field_names import read_field_names
 from ledger.audit.history.found_values import FoundDeletion, FoundValue, read_found_values
-from ledger.audit.history.keeps import KeepDecision, read_keeps
+from ledger.audit.history.keeps import KeepDecision
 from ledger.audit.history.links import ReverseWrite, list_link_changes
+from ledger.audit.history.notes import Note
 from ledger.audit.history.resumptions import find_resumption, read_starts
 from ledger.audit.history.signoff import Signoff
 from ledger.audit.history.state import ObjectState, get_state
+from ledger.audit.history.timeline import read_notes
 from ledger.audit.history.written_state import find_outcomes_by_name, read_node_names
+from ledger.core.errors import NotFoundError
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, read_principal
 from ledger.events.bodies.operations import Effect
@@ -45,7 +48,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.masking import Maskable, mask_result
 from ledger.plan.model import NODE_ID
 from ledger.plan.records import asserted_fields, observed_values
-from ledger.store.changes import LoggedRun, WrittenField
+from ledger.store.changes import LoggedRun, Selection, WrittenField
 from ledger.store.history import (
     END_OF_LOG,
     Action,
@@ -184,11 +187,11 @@ class HistoryEntry(Maskable):
         return self.model_copy(update={"changes": changes, "cause": cause})
 
 
-TimelineItem = HistoryEntry | FoundValue | FoundDeletion | KeepDecision
+TimelineItem = HistoryEntry | FoundValue | Note
 
 
 class History(View):
-    """The attempts to write an object, newest first."""
+    """The attempts to write an object and the notes about it, newest first."""
 
     node: Node
     former_names: list[str] = Field(description="The other names that the object has had, oldest first.")
@@ -198,12 +201,8 @@ class History(View):
         description="The values that changed in a source but needed no write, because Infrahub already had them. "
         "The newest value is first.",
     )
-    found_deletions: list[FoundDeletion] = Field(
-        default_factory=list, description="Each time that a run found the object deleted in Infrahub, newest first."
-    )
-    keeps: list[KeepDecision] = Field(
-        default_factory=list,
-        description="The decisions to keep the object when a plan would have deleted it. The newest decision is first.",
+    notes: list[Note] = Field(
+        default_factory=list, description="The rejections, lifts and found deletions of the object, newest first."
     )
     has_more: bool = Field(
         description="Whether there are earlier entries. To get them, pass the last entry's position as `before`."
@@ -214,9 +213,25 @@ class History(View):
         " the time during which the component belonged to the object. Empty if the history is paginated.",
     )
 
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def found_deletions(self) -> list[FoundDeletion]:
+        """Each of the `notes` in which a run found the object deleted in Infrahub."""
+        deletions = []
+        for note in self.notes:
+            if not note.is_decision:
+                deletions.append(FoundDeletion.model_validate(vars(note) | {"recorded_at": note.time}))
+        return deletions
+
+    @computed_field  # type: ignore[prop-decorator]
+    @property
+    def keeps(self) -> list[KeepDecision]:
+        """Each of the `notes` in which a person kept the object when a plan would have deleted it."""
+        return [KeepDecision.from_note(note) for note in self.notes if note.keeps_object]
+
     def list_timeline(self) -> list[TimelineItem]:
-        """Return the attempts, what runs have found and the decisions to keep the object together, newest first."""
-        items: list[TimelineItem] = [*self.keeps, *self.found_deletions, *self.found, *self.entries]
+        """Return the attempts, the found values and the notes together, newest first."""
+        items: list[TimelineItem] = [*self.notes, *self.found, *self.entries]
         return sorted(items, key=lambda item: item.position, reverse=True)
 
 
@@ -339,25 +354,37 @@ async def get_history(ledger: Ledger, node: Node, *, before: int | None = None, 
     page_end = END_OF_LOG if before is None else before
     page = range(page_start, page_end)
     found = await read_found_values(ledger, node.binding_id, [node.key])
-    keeps = await read_keeps(ledger, node.binding_id, {node.key})
+    notes = await read_notes(ledger, await _select_positions(ledger, node.binding_id, page), [node])
     return History(
         node=node,
         former_names=_list_former_names(node, names),
         entries=list(entries.values()),
         found=[item for item in reversed(found[node.key].changes) if item.position in page],
-        found_deletions=[item for item in reversed(found[node.key].deletions) if item.position in page],
-        keeps=[keep for keep in keeps[node.key] if keep.position in page],
+        notes=notes[node.key],
         has_more=has_more,
     )
 
 
-async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node]) -> list[History]:
-    """Return all attempts to write some objects of one binding. This takes a few queries for hundreds of objects."""
+async def _select_positions(ledger: Ledger, binding_id: int, positions: range) -> Selection:
+    binding = await ledger.bindings.get_by_id(binding_id)
+    if binding is None:
+        raise NotFoundError(f"The ledger has no destination {binding_id}.", next_action="check the destination's id")
+    return Selection(binding, after=positions.start - 1, until=positions.stop - 1)
+
+
+async def list_histories(
+    ledger: Ledger, binding_id: int, nodes: Sequence[Node], notes_of: Selection | None = None
+) -> list[History]:
+    """Return all attempts to write some objects of one binding, and all notes or those that ``notes_of`` selects.
+
+    This takes a few queries for hundreds of objects.
+    """
     positions: dict[str, set[int]] = defaultdict(set)
     for outcome in await ledger.history.list_outcomes_by_name(binding_id):
         positions[outcome.node_key].add(outcome.position)
 
-    keeps = await read_keeps(ledger, binding_id, {node.key for node in nodes})
+    selection = notes_of or await _select_positions(ledger, binding_id, range(END_OF_LOG))
+    notes = await read_notes(ledger, selection, nodes)
     histories = []
     for start in range(0, len(nodes), _NODES_PER_QUERY):
         batch = nodes[start : start + _NODES_PER_QUERY]
@@ -379,8 +406,7 @@ async def list_histories(ledger: Ledger, binding_id: int, nodes: Sequence[Node])
                 former_names=_list_former_names(node, names[node.key]),
                 entries=list(entries[node.key].values()),
                 found=list(reversed(found[node.key].changes)),
-                found_deletions=list(reversed(found[node.key].deletions)),
-                keeps=keeps[node.key],
+                notes=notes[node.key],
                 has_more=False,
             )
             histories.append(history)

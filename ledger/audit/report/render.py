@@ -1,7 +1,7 @@
 """Render the audit report as one printable HTML file.
 
-The report contains a summary, the irregularities that an auditor should examine, the rules in force and the selected
-changes.
+The report contains a summary, the irregularities that an auditor should examine, the rules in force, the selected
+changes, and the selected rejections, lifts and found deletions.
 
 The summary comes first in the report, but is computed from the changes. The changes are therefore read once, and
 buffered in a temporary file until the summary is complete. As a result, the summary always agrees with the list, and
@@ -28,8 +28,10 @@ from pydantic import BaseModel
 
 from ledger.audit.bounds import describe_clock_steps
 from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, label_equal_values, load_runs
+from ledger.audit.history.notes import Note
 from ledger.audit.history.resumptions import RunStart, list_resumptions, read_starts
 from ledger.audit.history.signoff import Signoff
+from ledger.audit.history.timeline import iter_notes
 from ledger.audit.integrity.checkpoint import parse_checkpoint_event
 from ledger.audit.integrity.results import VerifyReport
 from ledger.audit.report.evidence import EvidenceEnd, find_ledger_end, get_export_end
@@ -61,6 +63,7 @@ MAX_EXAMPLES = 10
 """The number of objects that an exception names for each run. The list of changes has them all."""
 
 _RUNS_PER_QUERY = 500
+_NOTES_PER_CHUNK = 2000
 _CHUNK_LENGTH = 256 * 1024
 _FIRST_RUN_KINDS = (
     EventKind.RUN_STARTED,
@@ -196,6 +199,7 @@ class Summary:
     Attributes:
         counts: The number of writes of each action, and of their ``fields``, by day and source.
         approved: The number of writes of each action that an approver has approved.
+        notes: The number of notes with each label.
         approved_by_author: The objects of each run whose author in the source has the name of the run's approver.
         exempt_deletes: The number of objects that the policy allowed to delete without an approver.
         unverified_names: The number of runs, by each unverified name and the role in which it was used.
@@ -205,6 +209,7 @@ class Summary:
     runs: set[LoggedRun] = field(default_factory=set)
     counts: dict[tuple[date, str], Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
     approved: Counter[str] = field(default_factory=Counter)
+    notes: Counter[str] = field(default_factory=Counter)
     approved_by_author: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     unapproved_deletes: dict[LoggedRun, ObjectSample] = field(default_factory=lambda: defaultdict(ObjectSample))
     exempt_deletes: int = 0
@@ -313,6 +318,12 @@ async def stream_report(
                 summary.add_write(write)
             rows.write(await asyncio.to_thread(parts.rows, writes, previous))
             previous = writes[-1]
+        rows.write(parts.start_of_notes())
+        previous_note = None
+        async for notes in _iter_notes(ledger, selection):
+            summary.notes.update(note.label for note in notes)
+            rows.write(await asyncio.to_thread(parts.note_rows, notes, previous_note))
+            previous_note = notes[-1]
         await _add_runs(ledger, selection, summary)
         summary.resolved_conflicts = await _list_resolved_conflicts(ledger, selection)
         await _add_policy(ledger, selection, summary)
@@ -344,6 +355,18 @@ async def _iter_writes(ledger: Ledger, selection: Selection) -> AsyncIterator[li
             yield complete
     if last:
         yield [last]
+
+
+async def _iter_notes(ledger: Ledger, selection: Selection) -> AsyncIterator[list[Note]]:
+    """Yield pages of notes that are not empty."""
+    page = []
+    async for note in iter_notes(ledger, selection):
+        page.append(note)
+        if len(page) == _NOTES_PER_CHUNK:
+            yield page
+            page = []
+    if page:
+        yield page
 
 
 async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> None:

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 from itertools import groupby
 from typing import Any
 
-from ledger.audit.history.found_values import FoundDeletion, FoundValue
-from ledger.audit.history.keeps import KeepDecision
+from ledger.audit.history.found_values import FoundValue
+from ledger.audit.history.notes import Note
 from ledger.audit.history.object_history import (
     History,
     HistoryEntry,
@@ -16,7 +16,6 @@ from ledger.audit.history.signoff import Signoff
 from ledger.cli.history_output.entries import (
     FOLDED_COLUMNS,
     FOUND,
-    KEPT,
     TERMINAL_ROWS,
     add_optional_columns,
     describe_entry,
@@ -25,6 +24,7 @@ from ledger.cli.history_output.entries import (
     format_change,
     format_choice,
     format_found_name,
+    format_note,
     format_source_edits,
     print_approvals,
     print_changed_mappings,
@@ -41,6 +41,7 @@ from ledger.cli.output import (
     print_long_table,
     print_table,
 )
+from ledger.core.principal import join_principals
 from ledger.plan.describe import format_value, quote_object
 from ledger.store.history import END_OF_LOG, Node, Order
 
@@ -59,7 +60,7 @@ def print_history(item: History, *, verbose: bool) -> None:
     found_deletion = next((found for found in item.found_deletions if not found.has_returned), None)
     if found_deletion:
         print_found_deletion(found_deletion, with_event=verbose)
-    elif not item.entries and not item.keeps:
+    elif not item.entries and not item.notes:
         print_line("None of the selected runs needed to write this object.")
     elif effective and effective[0].action == "delete":
         print_deletion(effective[0], with_event=verbose)
@@ -104,8 +105,10 @@ def _print_attempts(histories: Sequence[History], columns: Sequence[str], *, ver
     return [entry for entry, _ in latest if isinstance(entry, HistoryEntry)]
 
 
-def _get_heading_key(entry: TimelineItem) -> tuple[str, type, Signoff | None]:
-    """Return what the entries under one heading share. Only the heading of a write names its committer and resumer."""
+def _get_heading_key(entry: TimelineItem) -> tuple[str, type, Signoff | int | None]:
+    """Return what the entries under one heading share. A run can have several resumers, or several decisions."""
+    if isinstance(entry, Note):
+        return entry.run_id, Note, entry.position
     return entry.run_id, type(entry), entry.resumption if isinstance(entry, HistoryEntry) else None
 
 
@@ -115,27 +118,25 @@ def _get_order(entry: TimelineItem) -> Order:
 
 
 def _describe_attempt(entry: TimelineItem, node: Node) -> dict[str, Any]:
-    if isinstance(entry, KeepDecision):
-        return _describe_keep(entry) | {"component": node.name}
-    if isinstance(entry, FoundDeletion):
-        changes = "the object was deleted, and has returned since" if entry.has_returned else "the object was deleted"
-        return describe_finding_run(entry) | {"outcome": FOUND, "component": node.name, "changes": changes}
+    if isinstance(entry, Note):
+        return _describe_note(entry) | {"component": node.name}
     if isinstance(entry, FoundValue):
         changes = f"{entry.field}: {format_value(entry.value)}"
         return describe_finding_run(entry) | {"outcome": FOUND, "component": node.name, "changes": changes}
     return describe_entry(entry) | {"component": node.name, "changes": _format_changes(entry)}
 
 
-def _describe_keep(keep: KeepDecision) -> dict[str, Any]:
+def _describe_note(note: Note) -> dict[str, Any]:
     return {
-        "position": keep.position,
-        "recorded_at": format_time(keep.decision.at),
-        "outcome": KEPT,
-        "source": keep.source,
-        "actor": str(keep.decision.principal),
-        "run_id": keep.run_id,
-        "reason": keep.decision.reason,
-        "changes": "the delete was rejected",
+        "position": note.position,
+        "recorded_at": format_time(note.time),
+        "outcome": note.label,
+        "source": note.source,
+        "actor": str(note.principal),
+        "triggered_by": join_principals(note.triggered_by) or None,
+        "run_id": note.run_id,
+        "reason": note.reason,
+        "changes": format_note(note),
     }
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from ledger.audit.history.changes import FieldChange, label_equal_values
 from ledger.audit.history.found_values import FoundDeletion, FoundValue
-from ledger.audit.history.keeps import KeepDecision
+from ledger.audit.history.notes import Note
 from ledger.audit.history.object_history import (
     HistoryEntry,
     TimelineItem,
@@ -31,7 +31,6 @@ OPTIONAL_COLUMNS = ("in_doubt", "triggered_by", "approver", "resumer", "merged_a
 """Columns that are shown only if a row has a value."""
 FOLDED_COLUMNS = ("component", "field", "value", "changes", "reason", "in_doubt", "outcome")
 FOUND = "found in Infrahub"
-KEPT = "kept"
 
 
 def print_how_to_see_all(shown: str) -> None:
@@ -46,10 +45,11 @@ def describe_origin(entry: TimelineItem | None) -> str:
     """Return when an entry was recorded, and who caused it."""
     if entry is None:
         return "No confirmed write"
-    if isinstance(entry, FoundValue | FoundDeletion):
+    if isinstance(entry, FoundValue):
         return f"{format_time(entry.recorded_at)}, found by a sync of {entry.source}, author unknown"
-    if isinstance(entry, KeepDecision):
-        return f"{format_time(entry.decision.at)}, kept by {entry.decision.principal}: {entry.decision.reason}"
+    if isinstance(entry, Note):
+        reason = f": {entry.reason}" if entry.reason else ""
+        return f"{format_time(entry.time)}, {entry.attribution}{reason}"
     origin = f"{format_time(entry.recorded_at)}, by {entry.committer} for {entry.source}"
     if entry.reason:
         origin += f": {entry.reason}"
@@ -152,8 +152,8 @@ def describe_entry(entry: HistoryEntry) -> dict[str, Any]:
     }
 
 
-def describe_finding_run(found: FoundValue | FoundDeletion) -> dict[str, Any]:
-    """Return the cells that name the run which found a value or a deletion."""
+def describe_finding_run(found: FoundValue) -> dict[str, Any]:
+    """Return the cells that name the run which found a value."""
     return {
         "position": found.position,
         "recorded_at": format_time(found.recorded_at),
@@ -166,6 +166,11 @@ def _describe_outcome(entry: HistoryEntry) -> str:
     if entry.effect is not None:
         return f"{label_outcome(entry.outcome)} ({EFFECT_LABELS[entry.effect]})"
     return label_outcome(entry.outcome)
+
+
+def format_note(note: Note) -> str:
+    """Return what has happened, after the name of the field if the note has one."""
+    return f"{note.field}: {note.describe()}" if note.field else note.describe()
 
 
 def format_source_edits(write: HistoryEntry | FieldChange, field: str | None = None) -> str:

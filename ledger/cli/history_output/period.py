@@ -1,19 +1,19 @@
-"""Print the changes of a period, with one table for each run."""
+"""Print the timeline of a period, with one table for each run and for each decision."""
 
 from collections.abc import AsyncIterator, Sequence
 from itertools import groupby
-from operator import attrgetter
 from typing import Any
 
 from ledger.app.reports.history import HistoryReader
-from ledger.audit.history.changes import ChangeFilter, FieldChange
-from ledger.audit.history.keeps import KeptObject
+from ledger.audit.history.changes import FieldChange
+from ledger.audit.history.notes import Note
+from ledger.audit.history.timeline import Entry
 from ledger.cli.history_output.entries import (
-    KEPT,
     TERMINAL_ROWS,
     format_change,
     format_choice,
     format_found_name,
+    format_note,
     format_reason,
     format_source_edits,
     print_changed_mappings,
@@ -32,30 +32,17 @@ from ledger.core.text import format_count
 _TERMINAL_FIELDS = 1000
 """The number of changed fields to read for a terminal. All fields of a deleted object share one row."""
 CHANGE_COLUMNS = ("time", "action", "kind", "name", "changes")
-KEPT_COLUMNS = ("time", "action", "kind", "name")
 _NO_CHANGES = "No recorded change matches these filters."
 
 
-async def print_period(selected: HistoryReader, where: ChangeFilter, *, verbose: bool) -> None:
-    """Print the changes and, in a search for a person or a ticket, the objects that they have kept."""
+async def print_period(selected: HistoryReader, *, verbose: bool) -> None:
+    """Print the latest entries at a terminal, and otherwise all."""
     if get_stdout().isatty():
         has_changes = await _print_latest_changes(selected, verbose=verbose)
     else:
-        has_changes = await _print_all_changes(selected.iter_pages(), verbose=verbose)
-    kept = await selected.list_kept_objects() if where.is_search else []
-    _print_kept_objects(kept)
-    if not has_changes and not kept:
+        has_changes = await _print_all_changes(selected.iter_timeline(), verbose=verbose)
+    if not has_changes:
         print_line(_NO_CHANGES)
-
-
-def _print_kept_objects(kept: Sequence[KeptObject]) -> None:
-    for (url, branch, keep), group in groupby(kept, lambda item: (item.node.url, item.node.branch, item.keep)):
-        print_line(f"Run {keep.run_id} of source {keep.source} on {url} [{branch}]", "bold")
-        print_line(f"Kept by {keep.decision.principal}: {keep.decision.reason}")
-        decision = {"time": format_time(keep.decision.at), "action": KEPT}
-        rows = [decision | {"kind": item.node.kind, "name": item.node.name} for item in group]
-        print_long_table(rows, KEPT_COLUMNS, folded=("name",))
-        print_line("")
 
 
 async def _print_latest_changes(selected: HistoryReader, *, verbose: bool) -> bool:
@@ -69,7 +56,7 @@ async def _print_latest_changes(selected: HistoryReader, *, verbose: bool) -> bo
     return bool(changes)
 
 
-def _collapse_deletes(changes: Sequence[FieldChange], previous: FieldChange | None) -> list[FieldChange]:
+def _collapse_deletes(changes: Sequence[Entry], previous: Entry | None) -> list[Entry]:
     """Keep only the first field of each deleted object. ``previous`` is the last change of the page before."""
     kept = []
     for change in changes:
@@ -80,13 +67,13 @@ def _collapse_deletes(changes: Sequence[FieldChange], previous: FieldChange | No
     return kept
 
 
-def _is_same_write(change: FieldChange, other: FieldChange) -> bool:
+def _is_same_write(change: Entry, other: Entry) -> bool:
     """Return whether two fields belong to one write of one object."""
     is_same_place = change.key._replace(field="") == other.key._replace(field="")
     return is_same_place and (change.url, change.branch) == (other.url, other.branch)
 
 
-async def _print_all_changes(pages: AsyncIterator[list[FieldChange]], *, verbose: bool) -> bool:
+async def _print_all_changes(pages: AsyncIterator[list[Entry]], *, verbose: bool) -> bool:
     previous = None
     async for page in pages:
         changes = page if verbose else _collapse_deletes(page, previous)
@@ -95,24 +82,36 @@ async def _print_all_changes(pages: AsyncIterator[list[FieldChange]], *, verbose
     return previous is not None
 
 
-def print_changes(changes: Sequence[FieldChange], previous: FieldChange | None, *, verbose: bool) -> None:
-    """Print a table under each run or resumption, because its people and its reasons would not fit into every row.
+def print_changes(changes: Sequence[Entry], previous: Entry | None, *, verbose: bool) -> None:
+    """Print a table under each run, resumption or decision, because its people and reasons do not fit into each row.
 
     ``previous`` is the last change of the page before, whose table may continue.
     """
-    get_origin = attrgetter("logged_run", "resumption")
-    for origin, group in groupby(changes, get_origin):
+    for origin, group in groupby(changes, _get_origin):
         own = list(group)
-        if previous is None or origin != get_origin(previous):
+        if previous is None or origin != _get_origin(previous):
             _print_origin(own[0], verbose=verbose)
         previous = own[-1]
-        rows = [_describe_change(change, verbose=verbose) for change in own]
+        rows = [
+            _describe_note(item) if isinstance(item, Note) else _describe_change(item, verbose=verbose) for item in own
+        ]
         print_long_table(rows, CHANGE_COLUMNS, folded=("name", "changes"))
         print_line("")
 
 
-def _print_origin(change: FieldChange, *, verbose: bool) -> None:
+def _get_origin(entry: Entry) -> tuple[Any, ...]:
+    """Return what the entries under one heading share."""
+    if isinstance(entry, Note):
+        return entry.log_binding_id, entry.run_id, entry.position
+    return entry.logged_run, entry.resumption
+
+
+def _print_origin(change: Entry, *, verbose: bool) -> None:
     print_line(f"Run {change.run_id} of source {change.source} on {change.url} [{change.branch}]", "bold")
+    if isinstance(change, Note):
+        attribution = change.attribution
+        print_line(f"{attribution[0].upper()}{attribution[1:]}{format_reason(change.reason)}")
+        return
     print_line(f"Submitted by {change.committer}{format_reason(change.reason)}")
     if change.triggered_by:
         print_line(f"Triggered by {join_principals(change.triggered_by)}")
@@ -125,6 +124,16 @@ def _print_origin(change: FieldChange, *, verbose: bool) -> None:
         print_line(f"Resumed by {resumption.principal}{format_reason(resumption.reason)}")
     print_changed_mappings([change])
     print_merges([change], with_event=verbose)
+
+
+def _describe_note(note: Note) -> dict[str, Any]:
+    return {
+        "time": format_time(note.time),
+        "action": note.label,
+        "kind": note.kind,
+        "name": note.name,
+        "changes": format_note(note),
+    }
 
 
 def _describe_change(change: FieldChange, *, verbose: bool) -> dict[str, Any]:

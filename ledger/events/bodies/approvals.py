@@ -24,8 +24,7 @@ class ApprovalRequested(Body):
             of those edits. Up to version 0.6.0, those changes were rejected too.
         spares_renames: The plan has renames whose row ids are in doubt, and also unrelated changes. Rejecting the plan
             rejects only the unrelated changes, and the renames keep waiting.
-        keeps_objects: The plan has deletes, and ``history`` lists their rejection as a decision to keep the objects.
-            Up to version 1.0.0rc3, it did so only if no safety check had held the plan.
+        keeps_objects: The plan has deletes. Only version 1.0.0rc4 recorded this, and nothing reads it.
     """
 
     plan_checksum: str

@@ -11,7 +11,9 @@ from ledger.audit.bounds import parse_bound, resolve_point
 from ledger.audit.drift.view import DriftView
 from ledger.audit.history import keeps, lookup, object_history
 from ledger.audit.history.changes import PAGE_SIZE, ChangeFilter, FieldChange
+from ledger.audit.history.notes import Note
 from ledger.audit.history.object_history import Blame, History
+from ledger.audit.history.timeline import TimelinePage
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.models import Page
 from ledger.plan.canonical import parse_json
@@ -23,8 +25,8 @@ from ledger.web.auth import (
     CAN_READ,
 )
 from ledger.web.pagination import (
-    paginate_changes,
     paginate_list,
+    paginate_timeline,
     stream_download,
 )
 from ledger.web.parameters import (
@@ -97,7 +99,7 @@ class HistoryQuery(AttemptParameters, ApiQuery):
 class ChangesQuery(ChangeParameters, Pagination):
     """One page of the changes of a destination."""
 
-    limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items to return.")
+    limit: int = Field(default=50, ge=1, le=PAGE_SIZE, description="The maximum number of items and notes together.")
     among: BindingList = declare_cli_parameter(
         default=[],
         description="The IDs of additional destinations to search for the names given in `kind` and `object`.",
@@ -179,11 +181,11 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
     return nodes[: query.limit]
 
 
-@router.get("/bindings/{binding_id}/history", dependencies=[CAN_AUDIT], response_model=Page[FieldChange])
+@router.get("/bindings/{binding_id}/history", dependencies=[CAN_AUDIT], response_model=TimelinePage)
 async def list_changes(
     service: Service, notices: Notices, binding_id: BindingId, query: Annotated[ChangesQuery, Query()]
-) -> Page[FieldChange] | Response:
-    """Return each written field with its run and the people involved, like `apply-ledger history`."""
+) -> TimelinePage | Response:
+    """Return each written field, rejection, lift and found deletion with its people, like `apply-ledger history`."""
     where = query.to_filter()
     rows = [await service.get_binding_row(other_id) for other_id in {binding_id, *query.among}]
     selected = await resolve_history(service.ledger, rows, where, notices)
@@ -191,9 +193,12 @@ async def list_changes(
         return await stream_download(selected.stream_report(), "html")
     selection = selected.get_selection(binding_id)
     newest_first = query.order == "newest"
-    return await paginate_changes(
+    page = await paginate_timeline(
         service.ledger, where, selection, query.cursor, query.limit, newest_first=newest_first
     )
+    changes = [entry for entry in page.items if isinstance(entry, FieldChange)]
+    notes = [entry for entry in page.items if isinstance(entry, Note)]
+    return TimelinePage(items=changes, notes=notes, next=page.next)
 
 
 @router.get("/bindings/{binding_id}/history/kept", dependencies=[CAN_AUDIT])

@@ -8,15 +8,15 @@ from pydantic import model_validator
 from starlette.responses import Response
 
 from ledger.app.lookup import select_bindings_in_use
-from ledger.audit.history.changes import iter_pages, resolve_filter
+from ledger.audit.history.changes import resolve_filter
 from ledger.audit.history.csv_file import stream_csv
-from ledger.audit.history.keeps import KeptObject, list_kept_objects
+from ledger.audit.history.timeline import iter_timeline
 from ledger.audit.report.render import stream_report
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.plan.masking import mask_result
 from ledger.web.auth import CAN_AUDIT
 from ledger.web.dashboard.rendering import PageQuery, render
-from ledger.web.pagination import paginate_changes, stream_download
+from ledger.web.pagination import paginate_timeline, stream_download
 from ledger.web.parameters import BindingFilter, BindingId, ChangeParameters, Cursor
 from ledger.web.service import Service
 
@@ -58,7 +58,7 @@ class DownloadQuery(HistoryForm):
 
 @router.get("/history")
 async def show_history(request: Request, service: Service, query: Annotated[HistoryPageQuery, Query()]) -> Response:
-    """Show the selected changes of one destination, newest first."""
+    """Show the selected writes and notes of one destination, newest first."""
     ledger = service.ledger
     bindings = {row.id: row for row in await select_bindings_in_use(ledger, None, None)}
     if query.binding is not None:
@@ -66,14 +66,11 @@ async def show_history(request: Request, service: Service, query: Annotated[Hist
     binding_id = query.binding or min(bindings, default=None)
     selection, page, error = None, None, None
     notices: list[str] = []
-    kept: list[KeptObject] = []
     if binding_id is not None:
         try:
             where = query.to_filter()
             [selection] = await resolve_filter(ledger, [bindings[binding_id]], where, notices.append)
-            page = await paginate_changes(ledger, where, selection, query.cursor, CHANGES_PER_PAGE, newest_first=True)
-            if where.is_search and query.cursor is None:
-                kept = await list_kept_objects(ledger, selection)
+            page = await paginate_timeline(ledger, where, selection, query.cursor, CHANGES_PER_PAGE, newest_first=True)
         except (NotFoundError, UsageError) as mistake:  # Keep the form, so that a typo can be corrected.
             error = mistake
     return render(
@@ -88,8 +85,6 @@ async def show_history(request: Request, service: Service, query: Annotated[Hist
         filters=query.model_dump(exclude={"binding", "cursor"}, exclude_none=True, by_alias=True),
         selection=selection,
         page=page,
-        kept=kept[::-1][:CHANGES_PER_PAGE],
-        kept_count=len(kept),
         error=error,
         notices=notices,
     )
@@ -99,13 +94,11 @@ async def show_history(request: Request, service: Service, query: Annotated[Hist
 async def download_history(
     service: Service, binding_id: BindingId, query: Annotated[DownloadQuery, Query()]
 ) -> Response:
-    """Send all selected changes as CSV, or as the audit report."""
+    """Send all selected writes and notes as CSV, or as the audit report."""
     ledger, where = service.ledger, query.to_filter()
     [selection] = await resolve_filter(ledger, [await service.get_binding_row(binding_id)], where)
     if query.output == "csv":
-        pages = (mask_result(page) async for page in iter_pages(ledger, [selection]))
-        kept = await list_kept_objects(ledger, selection) if where.is_search else []
-        chunks = stream_csv(pages, kept)
+        chunks = stream_csv(mask_result(page) async for page in iter_timeline(ledger, [selection]))
     else:
         chunks = stream_report(ledger, where, selection)
     return await stream_download(chunks, query.output, prefix=_BYTE_ORDER_MARK)

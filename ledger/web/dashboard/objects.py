@@ -11,6 +11,7 @@ from ledger.app.reports.headlines import describe_runs
 from ledger.audit.bounds import parse_bound, resolve_point
 from ledger.audit.history.changes import find_runs_by_reason
 from ledger.audit.history.components import find_components
+from ledger.audit.history.found_deletions import select_found_deleted
 from ledger.audit.history.lookup import get_node, search_nodes, search_values
 from ledger.audit.history.object_history import get_blame, get_history
 from ledger.audit.history.resumptions import list_resumptions, read_starts
@@ -62,6 +63,7 @@ async def search(
         search_text=text,
         matches=matches,
         value_matches=[match for match in values if match.node not in named][:MAX_RESULTS],
+        found_deleted=await select_found_deleted(service.ledger, [*named, *(match.node for match in values)]),
         runs=await describe_runs(service.ledger, runs),
         resumptions={run: list_resumptions(starts[run]) for run in logged_runs},
         limit=MAX_RESULTS,
@@ -86,7 +88,16 @@ async def list_objects(request: Request, service: Service) -> Response:
     """Show the objects that changed last."""
     recent = await service.ledger.history.list_recent_nodes(MAX_RESULTS)
     colours = await load_source_colours(service.ledger)
-    return render(request, "objects.html", title="Objects", current="/objects", recent=recent, colours=colours)
+    found_deleted = await select_found_deleted(service.ledger, [item.node for item in recent])
+    return render(
+        request,
+        "objects.html",
+        title="Objects",
+        current="/objects",
+        recent=recent,
+        colours=colours,
+        found_deleted=found_deleted,
+    )
 
 
 @router.get("/bindings/{binding_id}/objects/{object_key}", dependencies=[CAN_AUDIT])

@@ -268,6 +268,11 @@ STATES: Mapping[str, State] = {
     "accepted": State("busy", "accepted", "A person accepted the change, but its run has not finished"),
     "not_deleted": State("quiet", "not deleted", "The delete is neither rejected nor waiting"),
     "left_out": State("quiet", "left out", "The change is neither rejected nor waiting"),
+    # The entries of a history that are not writes
+    "note_kept": State("quiet", "kept", "A person chose to keep an object or a manual edit. Nothing was written."),
+    "note_rejected": State("quiet", "rejected", "A person rejected the change. Nothing was written."),
+    "note_lifted": State("quiet", "lifted", "A person cancelled a rejection. Nothing was written."),
+    "found_deleted": State("bad", "found deleted", "A sync found that somebody had deleted the object in Infrahub"),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. The object stays in Infrahub."),
     "unknown": State("warn", "in doubt", "It is not known whether Infrahub applied the change"),

@@ -46,7 +46,7 @@ def delete_entered_value(cli: CommandLine) -> None:
 def reject_mass_delete(cli: CommandLine) -> None:
     """Keep five of twelve ports, and then confirm the delete of a device that has one of them.
 
-    The first request has ``keeps_objects``, and the second has the hold cause ``undecided_delete``.
+    The second request has the hold cause ``undecided_delete``.
     """
     sync_switches(cli, "hall", ExitCode.DONE, devices="abcdefghijkl", ports="abcdefghijkl")
     sync_switches(cli, "hall", ExitCode.APPROVAL_MISSING, devices="abcdefghijkl", ports="fghijkl")

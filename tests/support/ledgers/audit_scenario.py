@@ -18,7 +18,7 @@ from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine, SourceEdit, summarise_coverage
 from ledger.plan.ids import TargetId
-from ledger.plan.manifest import encode_checksum_body, plan_checksum
+from ledger.plan.manifest import EXTENDED_FORMAT_VERSION, encode_checksum_body, plan_checksum
 from ledger.plan.model import PlannedOperation
 from tests.support.ledgers.events import BRANCH, URL
 from tests.support.ledgers.recorded_runs import RecordedPlan, Recorder, copy_scenario, make_commit
@@ -69,8 +69,9 @@ def make_covered_plan(
     covered += [_build_line("none", name, destination_id=f"node-{name}") for name in unchanged]
     covered.sort(key=lambda line: line.order)
     coverage = tuple(line.line() for line in covered)
+    is_extended = any(operation.needs_extended_format for operation in ordered)
     document = {
-        "format_version": 3,
+        "format_version": EXTENDED_FORMAT_VERSION if is_extended else 3,
         "run_id": run_id,
         "created_at": "2026-11-29T12:00:00.000000+00:00",
         "config_version": "v1",
