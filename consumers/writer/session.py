@@ -1,7 +1,7 @@
 """Bundle the connections and state that a writer uses while it has the exclusive right to write to a destination."""
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 
@@ -13,8 +13,10 @@ from consumers.writer.log import RunLog
 from ledger.audit.integrity.witness import Witness
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
+from ledger.database.errors import StoreError
 from ledger.infrahub.branches import BranchClient
 from ledger.infrahub.destination import DestinationOpener
+from ledger.infrahub.errors import DestinationReadError
 from ledger.store.ledger import Ledger
 
 _log = structlog.get_logger(__name__)
@@ -69,6 +71,17 @@ class WriterSession:
         async with self.opener(self.binding, run_id="", guard=LeaseGuard(self.keeper)) as destination:
             destination.branches.before_write = partial(self.ledger.freezes.require_unfrozen, self.binding_id)
             yield destination.branches
+
+    @asynccontextmanager
+    async def recording_outage(self) -> AsyncIterator[None]:
+        """Record an outage that ends the block, and raise its error again. No event says why a run stays queued."""
+        try:
+            yield
+        except DestinationReadError as error:
+            if error.is_outage:
+                with suppress(StoreError):  # Do not hide the error that the caller can act on.
+                    await self.ledger.outages.record(self.binding, str(error))
+            raise
 
     async def update_projections(self) -> None:
         """Update the projections for readers that may not do so. This runs between runs, so it slows no write."""

@@ -25,6 +25,7 @@ from consumers.writer.control import ShutdownRequested, Signals, wait_for_any
 from consumers.writer.freezes import select_executable
 from consumers.writer.lease import LeaseExpiringError, LeaseLostError, read_clock
 from consumers.writer.policy import record_inheritance
+from consumers.writer.reachability import end_outages_until
 from consumers.writer.recovery.checks import check_leftover_writes
 from consumers.writer.recovery.outages import OutageRecovery
 from consumers.writer.refusals import RETRY_LATER_ERRORS, HandoverRequested
@@ -99,6 +100,7 @@ class Worker:
             tasks.create_task(self._send_heartbeats(ledger, finished))
             for item in self._supervisors:
                 tasks.create_task(self._continue_runs(item, ledger, finished))
+                tasks.create_task(end_outages_until(ledger, item.writer, finished))
                 if item.writer.settings.covers_branches:
                     tasks.create_task(self._serve_branches(item, ledger, listener, stop))
                 if item.writer.settings.covers_branches or item.writer.binding.branch == DEFAULT_BRANCH:

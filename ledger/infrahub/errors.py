@@ -73,6 +73,9 @@ class DestinationReadError(ApplyLedgerError):
     is_about_route: bool = False
     """Whether the read failed on its way to Infrahub or back, for example at a proxy."""
 
+    is_outage: bool = False
+    """Whether Infrahub gave no answer, or answered that it cannot serve reads now."""
+
 
 class UnknownBranchError(DestinationReadError):
     """The destination has no branch of the given name."""

@@ -430,6 +430,7 @@ class InfrahubGateway:
         error = error_class(message, next_action=f"{advice}, then try again")
         error.cause = None if exchange.is_transient else classify(exchange)
         error.is_about_route = exchange.diagnosis is not None
+        error.is_outage = exchange.is_transient
         return error
 
     @contextmanager

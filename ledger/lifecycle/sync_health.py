@@ -2,8 +2,7 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.events.run_state import RunState
 from ledger.lifecycle.proposals import Proposal
@@ -28,6 +27,7 @@ class NotableRuns:
         has_unexplained_skips: Whether ``latest_whole`` skips objects or leaves some to a second plan, and no pass has
             said why, as after ``apply``. Objects that are left alone need no explanation.
         overwritten_edits: The number of manual edits that ``change`` has overwritten.
+        written_positions: By run ID, where the log has the last write or the merge of ``change`` and ``overtaken``.
     """
 
     latest: Run | None = None
@@ -40,9 +40,21 @@ class NotableRuns:
     proposal: Proposal | None = None
     has_unexplained_skips: bool = False
     overwritten_edits: int = 0
+    written_positions: dict[str, int] = field(default_factory=dict)
 
 
-def assess_health(status: SyncStatus, runs: NotableRuns, summary: PassSummary, idle_at: datetime | None) -> SyncStatus:
+class SyncPositions(NamedTuple):
+    """Where the log stood at the last pass, the last idle pass and the last success of a sync, if it has had one.
+
+    An event with a higher position is later. Times are never compared, because a clock can be wrong.
+    """
+
+    last_check: int | None
+    idle: int | None
+    last_success: int | None
+
+
+def assess_health(status: SyncStatus, runs: NotableRuns, summary: PassSummary, positions: SyncPositions) -> SyncStatus:
     """Complete the status of a schedule and its last pass with what the log says about the source's runs."""
     facts: dict[str, Any] = {"last_run": runs.latest and runs.latest.run_id, "proposal": runs.proposal}
     if runs.change is not None:
@@ -60,9 +72,8 @@ def assess_health(status: SyncStatus, runs: NotableRuns, summary: PassSummary, i
     kept_by_run = _count_kept_objects(runs.rejected, summary)
     facts.update(kept_objects=sum(kept_by_run.values()), kept_by_run=kept_by_run)
 
-    decisive = [run for run in (runs.latest_whole, runs.held) if run is not None and _is_decisive(run, idle_at)]
     status = SyncStatus(**(dict(status) | facts))
-    return _add_state(status, has_arrived=_has_everything_arrived(status, runs, summary, decisive))
+    return _add_state(status, has_arrived=_has_everything_arrived(runs, summary, positions))
 
 
 def _count_kept_objects(rejected: Sequence[Run], summary: PassSummary) -> dict[str, int]:
@@ -100,36 +111,38 @@ def _is_settled(run: Run) -> bool:
     return approval.state == "rejected" and is_kept and not approval.rejection.targets
 
 
-def _has_everything_arrived(
-    status: SyncStatus, runs: NotableRuns, summary: PassSummary, decisive: Sequence[Run]
-) -> bool:
+def _has_everything_arrived(runs: NotableRuns, summary: PassSummary, positions: SyncPositions) -> bool:
     """Return whether there is evidence that Infrahub has all valid changes that the source last asked for."""
-    if status.last_success is None or summary.skipped_writes or summary.needs_next_pass or runs.has_unexplained_skips:
+    if positions.last_success is None or summary.skipped_writes or summary.needs_next_pass:
+        return False
+    if runs.has_unexplained_skips or _has_departed_since(runs, positions.last_success):
         return False
     # A team that only uses `plan` and `apply` has no pass that would replace the summary.
-    latest = runs.latest_whole
-    has_later_commit = latest is not None and status.last_check is not None and latest.committed_at > status.last_check
+    latest, last_check = runs.latest_whole, positions.last_check
+    has_later_commit = latest is not None and last_check is not None and latest.committed_position > last_check
     if summary.is_outdated and not has_later_commit:
         return False
     if runs.held is not None and not _is_settled(runs.held):
         return False
-    overtaken_at = runs.overtaken.last_outcome_at if runs.overtaken else None
-    if overtaken_at is not None and overtaken_at > status.last_success:
-        return False
-    # The decisive runs leave out a revert of only a part of a run.
-    reverted_at = status.last_change if runs.change and runs.change.reverts else None
-    if reverted_at is not None and reverted_at > status.last_success:
-        return False
-    for run in runs.rejected:
-        if run.approval and any(lift.at > status.last_success for lift in run.approval.lifts):
-            return False
+    decisive = [run for run in (latest, runs.held) if run is not None and _is_decisive(run, positions.idle)]
     return all(_is_settled(run) and run.reverts is None for run in decisive)
 
 
-def _is_decisive(run: Run, idle_at: datetime | None) -> bool:
+def _has_departed_since(runs: NotableRuns, position: int) -> bool:
+    """Return whether an outdated write, a revert or a lifted rejection follows a position."""
+    # The decisive runs leave out a revert of only a part of a run.
+    revert = runs.change if runs.change and runs.change.reverts else None
+    for run in (runs.overtaken, revert):
+        if run is not None and runs.written_positions.get(run.run_id, 0) > position:
+            return True
+    lifts = [lift for run in runs.rejected if run.approval for lift in run.approval.lifts]
+    return any(lift.position > position for lift in lifts)
+
+
+def _is_decisive(run: Run, idle_position: int | None) -> bool:
     """Return whether a run has a result that still matters. A later pass with nothing to do makes it irrelevant."""
-    last_event_at = run.timeline[-1].at if run.timeline else run.committed_at
-    is_outdated = idle_at is not None and last_event_at < idle_at
+    last_position = run.timeline[-1].position if run.timeline else run.committed_position
+    is_outdated = idle_position is not None and last_position <= idle_position
     return not is_outdated and not run.running
 
 

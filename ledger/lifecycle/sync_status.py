@@ -63,7 +63,6 @@ class PassSummary(Omissions):
         runs: The runs that the pass has committed or waited for.
         duration: The duration of the pass in seconds. Until the pass ends, this is the previous pass's duration.
         is_document: Whether its source is a document.
-        problems_at: When the problems of the sync were recorded, by the ledger's clock. That may be in an earlier pass.
     """
 
     needs_next_pass: bool = False
@@ -75,13 +74,16 @@ class PassSummary(Omissions):
     runs: tuple[RunId, ...] = ()
     duration: float | None = Field(default=None, ge=0, allow_inf_nan=False)
     is_document: bool = False
-    problems_at: AwareDatetime | None = None
 
 
 class SyncFailure(NamedTuple):
-    """A failure of a pass, or of the run ``run_id``. Its ``cause`` may quote a server or a source."""
+    """A failure of a pass, or of the run ``run_id``. Its ``cause`` may quote a server or a source.
+
+    ``position`` is where the log stood. It is None if the pass failed before it knew its destination.
+    """
 
     at: datetime
+    position: int | None
     cause: str
     run_id: str | None = None
 
@@ -222,6 +224,11 @@ class SyncStatus(BaseModel):
         default=None,
         description="When the current series of failures began. Starting a retry does not clear this time.",
     )
+    unreachable_since: datetime | None = Field(
+        default=None,
+        description="Since when Infrahub cannot be reached, as a writer or any sync of the destination has found. The "
+        "sync is failing meanwhile.",
+    )
     error_code: SafeText | None = Field(
         default=None, description="The code of `error`, or the cause of a failed write, such as `permission_denied`."
     )
@@ -266,8 +273,9 @@ class SyncStatus(BaseModel):
 
     def redact(self) -> Self:
         """Return a copy without the texts of its error, problems and warnings, which may quote a server or a source."""
+        error = "Ask an operator for the details." if self.unreachable_since else "The last sync failed."
         texts = {
-            "error": self.error and "The last sync failed.",
+            "error": self.error and error,
             "problems": tuple(problem.redact() for problem in self.problems),
             "grace": self.grace.redact(),
             "unpruned_examples": (),

@@ -124,6 +124,9 @@ class ObjectChange(BaseModel):
     outcome: str | None = Field(
         default=None, description="The result of the change, or null if the run has not started."
     )
+    reversal: Literal["undone", "partly_undone"] | None = Field(
+        default=None, description="Whether reverts have undone all or some of the change. Null if they have not."
+    )
     target: str | None = Field(description="The ID of this change. Use it to reject the change individually.")
     hold: Literal[HoldCause, "dependant"] | None = Field(
         description="The rule or guard that holds the change. `dependant` means that the change waits only because "

@@ -214,7 +214,7 @@ class InboxQueries:
             "retry_obstacle",
             binding_id=run.binding_id,
             run_id=run.run_id,
-            ended_at=run.ended_at,
+            ended_position=run.ended_position,
             is_revert=run.reverts is not None,
         )
         return obstacle

@@ -18,6 +18,7 @@ from ledger.store.inbox import InboxQueries
 from ledger.store.links import LinkQueries
 from ledger.store.lost_events import LossQueries
 from ledger.store.notes import NoteQueries
+from ledger.store.outages import OutageQueries
 from ledger.store.ownership import OwnershipQueries
 from ledger.store.policies import PolicyQueries
 from ledger.store.proposals import ProposalQueries
@@ -63,6 +64,7 @@ class Ledger:
         self.servers = ServerQueries(session)
         self.sources = SourceQueries(session)
         self.workers = WorkerQueries(session)
+        self.outages = OutageQueries(session)
         self.freezes = FreezeQueries(session)
         self.inbox = InboxQueries(session, self.bindings)
         self.uploads = UploadQueries(session)

@@ -68,11 +68,11 @@ async def paginate_runs(
 ) -> Page[Run]:
     """Return a page of runs, newest first. ``messages`` includes the texts of their failures."""
     scope = ["runs", *astuple(filters)]
-    before = decode_cursor(cursor, scope, (datetime, int, str)) if cursor else None
+    before = decode_cursor(cursor, scope, (datetime, int, int)) if cursor else None
     runs = list(await ledger.runs.list_all(filters, before=before, limit=limit + 1))
     if not messages:
         runs = [run.redact() for run in runs]
-    return build_page(runs, limit, scope, lambda run: (run.committed_at, run.binding_id, run.run_id))
+    return build_page(runs, limit, scope, lambda run: (run.committed_at, run.binding_id, run.committed_position))
 
 
 async def paginate_operations(

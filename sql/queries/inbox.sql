@@ -88,7 +88,7 @@ where r.url = :url and r.branch = coalesce(:branch, r.branch)
   -- changes of the source, and say nothing about a revert.
   and (r.reverts is not null or not exists (
       select from ledger.last_pass p
-      where (p.source, p.url, p.branch) = (r.source, r.url, r.branch) and p.succeeded_at > r.ended_at
+      where (p.source, p.url, p.branch) = (r.source, r.url, r.branch) and p.succeeded_position >= r.ended_position
       union all
       select from ledger.schedule s
       where (s.source, s.url, s.branch) = (r.source, r.url, r.branch) and s.paused_by is not null))
@@ -113,7 +113,7 @@ select case
     -- The pass that has committed the run also records its result afterwards.
     when exists (
         select from ledger.last_pass p
-        where (p.source, p.url, p.branch) = (c.source, b.url, b.branch) and p.checked_at > :ended_at
+        where (p.source, p.url, p.branch) = (c.source, b.url, b.branch) and p.checked_position >= :ended_position
           and (p.error <> '' or not coalesce(p.summary -> 'runs' ? c.run_id, false)))
         then 'later_pass'
 end

@@ -36,8 +36,8 @@ select exists (
     left join ledger.binding b on (b.url, b.branch) = (u.url, u.branch)
     where (u.url, u.branch, u.artifact) = ($1, $2, $3::text || '/' || u.run_id)
       and not exists (select from ledger.inbox where (binding_id, run_id, kind) = (b.id, u.run_id, 'commit'))
-      and not exists (select from ledger.inbox
-                      where (binding_id, source, kind) = (b.id, $3, 'commit') and received_at > u.uploaded_at));
+      and (select received_at > u.uploaded_at from ledger.inbox where (binding_id, source, kind) = (b.id, $3, 'commit')
+           order by position desc limit 1) is not true);
 
 -- name: count_uncommitted_uploads
 -- The uploads of token $1, other than that with digest $2, for which no commit has arrived.
@@ -75,7 +75,7 @@ where case
             select from ledger.inbox later
             cross join lateral (select body::json from ledger.plan where checksum = later.plan_checksum limit 1) p
             where (later.binding_id, later.source, later.kind) = (b.id, i.source, 'commit')
-              and later.received_at > i.received_at
+              and later.position > i.position
               -- A partial plan, a revert, a remainder and the second plan of a pass do not list all differences.
               and coalesce(p.body -> 'only', p.body -> 'reverts', p.body -> 'narrows') is null
               and (p.body -> 'is_split' is null or p.body -> 'holds' is null))

@@ -103,7 +103,7 @@ async def test_operations_are_filtered_by_outcome(ledger: Ledger) -> None:
 
 @pytest.mark.rules("G5")
 async def test_chart_counts_an_unchecked_refusal_as_in_doubt(ledger: Ledger) -> None:
-    assert await ledger.runs.count_operations(LONG_AGO, timedelta(days=100_000)) == [
+    assert await ledger.runs.count_operations(LONG_AGO, timedelta(days=100_000), LONG_AGO) == [
         (LONG_AGO, "library", 2, 0, 1),
         (LONG_AGO, "netbox", 3, 0, 0),
     ]

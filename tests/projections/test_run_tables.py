@@ -10,6 +10,7 @@ from ledger.projections.run_tables import _COLUMNS, _DETAILS, encode_runs
 # fmt: off
 NOT_STORED = {
     "command_state", "open_commands", "writer", "in_flight", "served", "freeze", "branch_binding_id", "plan_stored",
+    "unreachable_since", "missing_writes",
     "is_replaced", "replaced_by", "successor", "applied_operations", "skipped_delete_operations", "review_url",
     "already_finished", "reverted_by",
 }

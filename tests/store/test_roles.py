@@ -24,7 +24,7 @@ STATUS_FUNCTIONS = {"assess_sync", "recount_conflicts", "list_unpruned"}
 READER_FUNCTIONS = {"begin_session", "end_session", *STATUS_FUNCTIONS}
 PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
-UNPROTECTED_TABLES |= {"installation", "missed_nodes", "sync_failure", "upload", "upload_commit"}
+UNPROTECTED_TABLES |= {"installation", "missed_nodes", "outage", "sync_failure", "upload", "upload_commit"}
 
 TABLE_WRITES = [
     "insert into {table} ({column}) select {column} from {table} where false",

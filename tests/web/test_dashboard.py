@@ -158,7 +158,7 @@ async def test_outline_has_the_totals_and_first_changes_of_the_review(
         assert outline.changes == review.changes[:objects]
         assert outline.groups == (review.groups if objects > 1 else [])
 
-    # The overview counts the same 8 objects as the review and the run's title, and not the 10 operations.
+    # The review and the run's title count 8 objects, and the overview counts the 10 writes.
     await writable.recording.started(plan)
     for ordinal, operation in enumerate(plan.operations):
         is_only_recorded = operation.action == "delete" and not operation.is_executed_delete
@@ -168,7 +168,7 @@ async def test_outline_has_the_totals_and_first_changes_of_the_review(
     activity = await load_activity(service.ledger, "all", datetime.now(UTC))
     assert activity is not None
     assert (run.applied, run.created, run.updated, run.deleted) == (10, 3, 1, 4)
-    assert activity.sum_by_source()["cmdb"]["applied"] == 8
+    assert activity.sum_by_source()["cmdb"]["applied"] == 10
 
 
 @pytest.mark.rules("G12")

@@ -73,7 +73,8 @@ async def check_leftover_writes(session: WriterSession, shutdown: asyncio.Event 
     """Call :func:`check_writes` for a writer that executes no run."""
     signals = Signals(shutdown or asyncio.Event())
     control = RunControl(session.ledger.inbox, session.keeper, run_id="", signals=signals, base_id=None)
-    await check_writes(session, control)
+    async with session.recording_outage():
+        await check_writes(session, control)
 
 
 def _judge_from_log(write: UncheckedWrite) -> WriteObserved | None:

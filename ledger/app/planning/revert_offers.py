@@ -49,7 +49,10 @@ class RevertOffers:
 
 
 async def list_offers(ledger: Ledger, run: Run) -> RevertOffers | None:
-    """Return the offers for a run, or None if it has no parts that could be undone separately."""
+    """Return the offers for a run, or None if it has no parts that could be undone separately.
+
+    Changes that a revert has already undone are not offered.
+    """
     [committed] = await ledger.bindings.list_all([run.binding_id])
     try:
         span = (await locate_run(ledger, committed, run.run_id)).get_span(run)
@@ -61,11 +64,22 @@ async def list_offers(ledger: Ledger, run: Run) -> RevertOffers | None:
     changes = [change for change in page if span.includes(change)]
     if has_all_changes and len(changes) < 2:
         return None
+    changes = await _omit_undone(ledger, run, changes)
+    if has_all_changes and not changes:
+        return None
 
     tickets = _list_tickets(changes)
     objects = await _list_objects(ledger, span.binding.id, changes)
     is_complete = has_all_changes and max(len(tickets), len(objects)) <= _MAX_OFFERS
     return RevertOffers(tickets[:_MAX_OFFERS], objects[:_MAX_OFFERS], is_complete)
+
+
+async def _omit_undone(ledger: Ledger, run: Run, changes: Sequence[FieldChange]) -> list[FieldChange]:
+    node_ids = {change.node_id for change in changes if change.node_id is not None}
+    undone = set()
+    for node_id, fields in (await ledger.runs.read_reverted_fields(run, node_ids)).items():
+        undone |= {(node_id, name) for name, is_undone in fields.items() if is_undone}
+    return [change for change in changes if (change.node_id, change.field) not in undone]
 
 
 def _list_tickets(changes: Sequence[FieldChange]) -> list[TicketOffer]:

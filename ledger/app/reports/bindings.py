@@ -56,6 +56,10 @@ class BindingView(View):
     freeze: Freeze | None = Field(
         default=None, description="The freeze that stops all writes to the destination, if any."
     )
+    unreachable_since: datetime | None = Field(
+        default=None,
+        description="Since when Infrahub cannot be reached. Null if no outage is known.",
+    )
 
     @property
     def binding(self) -> DestinationBinding:
@@ -94,4 +98,5 @@ async def describe_binding(ledger: Ledger, row: BindingRow) -> BindingView:
         open_commands=len(commands),
         oldest_open_command_at=commands[0].received_at if commands else None,
         freeze=await ledger.freezes.get(row.id),
+        unreachable_since=row.unreachable_since,
     )

@@ -102,7 +102,8 @@ class RunWaiter:
         # An idle worker holds no lease. It still goes first, because its settings are the destination's policy.
         worker = await self.ledger.workers.find(writer.binding)
         if worker is not None:
-            self._notify(f"The apply-ledger service on host '{worker.host}' handles this run.")
+            notice = f"The apply-ledger service on host '{worker.host}' handles this run."
+            self._notify(await self._describe_outage() or notice)
             return False
         try:
             outcome = await writer.drain(self.run_id, actor=actor, interrupted=stop, shutdown=detach)
@@ -115,6 +116,13 @@ class RunWaiter:
             self._notify(f"Waiting for another process to continue this run. {error.message}")
             return False
         return outcome.run is not None
+
+    async def _describe_outage(self) -> str | None:
+        row = await self.ledger.bindings.get_by_id(self.binding_id)
+        if row is None or row.unreachable_since is None:
+            return None
+        since = f"{row.unreachable_since:%Y-%m-%dT%H:%MZ}"
+        return f"Infrahub cannot be reached (since {since}). The run continues when Infrahub answers."
 
     def _notify(self, notice: str, countdown: str = "") -> None:
         if notice != self._last_notice:

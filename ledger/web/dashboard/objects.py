@@ -79,8 +79,9 @@ async def _search_runs(ledger: Ledger, text: str, *, in_history: bool) -> list[R
         bindings = await select_bindings_in_use(ledger, None, None)
         further_ids = await find_runs_by_reason(ledger, bindings, text) - {run.run_id for run in runs}
         if further_ids:
-            runs += await ledger.runs.list_all(RunFilter(run_ids=list(further_ids)), limit=MAX_RESULTS)
-    return sorted(runs, key=lambda run: run.committed_at, reverse=True)[:MAX_RESULTS]
+            run_ids = [*further_ids, *(run.run_id for run in runs)]
+            return await ledger.runs.list_all(RunFilter(run_ids=run_ids), limit=MAX_RESULTS)
+    return runs
 
 
 @router.get("/objects")

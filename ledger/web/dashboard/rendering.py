@@ -243,7 +243,7 @@ STATES: Mapping[str, State] = {
     "syncing": State("busy", "syncing", "A run is queued or in progress"),
     "problems": State("warn", "has problems", "The last sync found differences that it cannot apply"),
     "problem": State("warn", "problem", "A difference that cannot be applied until its cause is fixed"),
-    "failing": State("bad", "failing", "The sync failed when it last tried to make or apply a plan"),
+    "failing": State("bad", "failing", "The sync failed to make or apply a plan, or Infrahub cannot be reached"),
     "pending": State(
         "quiet", "needs a sync", "The sync must run again to update Infrahub, or to confirm that Infrahub is up to date"
     ),
@@ -261,6 +261,8 @@ STATES: Mapping[str, State] = {
     "held": State("warn", "waiting", "The change is waiting for a person's decision, or for another change"),
     "left_alone": State("quiet", "left alone", "Left unchanged because of a setting, a rule or a person's decision"),
     "kept": State("quiet", "not in the source", "Not in the source. The object stays in Infrahub."),
+    "undone": State("quiet", "undone", "A revert has undone this change"),
+    "partly_undone": State("quiet", "partly undone", "A revert has undone some of the values of this change"),
     # The changes of a rejected request
     "object_kept": State("good", "kept", "The object stays in Infrahub, because a person rejected its delete"),
     "deleted": State("bad", "deleted", "A later run has deleted the object"),
@@ -286,6 +288,7 @@ STATES: Mapping[str, State] = {
     "live": State("busy", "writing", "A writer is active on this destination"),
     "free": State("quiet", "idle", "No writer is active, and no command is queued"),
     "frozen": State("warn", "frozen", "Nothing is written until somebody unfreezes the destination"),
+    "unreachable": State("bad", "cannot be reached", "Infrahub does not answer, so nothing is synced"),
     "no_writer": State("warn", "no writer", "Commands are queued, but no writer is active"),
     # Verification
     "intact": State("good", "intact", "The log is internally consistent"),

@@ -3,10 +3,10 @@
 "use strict";
 
 (() => {
-  const container = document.querySelector("[data-chart]");
-  if (container === null) return;
-  const { sources, colours, bars } = JSON.parse(container.dataset.chart);
   const AXIS_WIDTH = 56;
+  let container = null;
+  let drawnData = null;
+  let bars = [];
 
   // A canvas cannot resolve the style sheet's light-dark() colours, but an element can.
   const getColour = (name) => {
@@ -31,7 +31,6 @@
 
   const drawChart = (id, datasets, { showTimes, maxTicks }) => {
     const ticks = { color: getColour("text-soft") };
-    Chart.getChart(id)?.destroy();
     new Chart(id, {
       type: "bar",
       data: { labels: bars.map((bar) => bar.label), datasets },
@@ -71,6 +70,13 @@
   };
 
   const draw = () => {
+    for (const chart of Object.values(Chart.instances)) chart.destroy();
+    container = document.querySelector("[data-chart]");
+    drawnData = container?.dataset.chart;
+    if (container === null) return;
+    const data = JSON.parse(drawnData);
+    const { sources, colours } = data;
+    bars = data.bars;
     const applied = sources.map((source) => buildDataset(source, source, colours[source], (counts) => counts.applied));
     const failed = sources.flatMap((source) => [
       buildDataset(`${source}, failed`, source, "failure", (counts) => counts.failed),
@@ -82,9 +88,12 @@
     if (hasFailures) drawChart("failed-chart", failed, { showTimes: true, maxTicks: 3 });
   };
 
-  container.hidden = false;
-  Chart.defaults.font.family = getComputedStyle(container).fontFamily;
+  document.documentElement.dataset.drawsCharts = "";
+  Chart.defaults.font.family = getComputedStyle(document.body).fontFamily;
   draw();
+  document.addEventListener("htmx:after:swap", () => {
+    if (document.querySelector("[data-chart]")?.dataset.chart !== drawnData) draw();
+  });
   matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
   new MutationObserver(draw).observe(document.documentElement, { attributeFilter: ["data-theme"] });
 })();

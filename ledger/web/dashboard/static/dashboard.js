@@ -108,6 +108,16 @@
   });
   document.addEventListener("visibilitychange", refresh);
 
+  // A form that takes long to answer shows the notice that it names.
+  document.addEventListener("submit", (event) => {
+    const notice = document.getElementById(event.target.dataset.progress);
+    if (notice) notice.hidden = false;
+  });
+  // The browser's Back button restores a page as it was left.
+  window.addEventListener("pageshow", () => {
+    for (const form of document.querySelectorAll("[data-progress]")) document.getElementById(form.dataset.progress).hidden = true;
+  });
+
   // A link from another site arrives without the SameSite=Strict cookie. A same-origin request includes it.
   const restoreSession = async () => {
     if (document.querySelector("[data-login]") === null) return;
