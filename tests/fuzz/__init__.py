@@ -15,9 +15,11 @@ equal Infrahub, and a revert must undo the last run. No sync may repeat that run
 A pass costs little more for 15 sites than for one. So each seed has 15 histories, which share their passes and
 decisions. If a check fails, the site is run alone, and every step that the failure does not need is left out.
 
-With an even seed, cables can be deleted without approval. Half of the seeds (2, 3, 6, 7 and so on) are about kept
-objects: the approver keeps something, and the source later removes its parent, its neighbour or one of its parts.
-Apart from the approval rules, the syncs have the default settings.
+With an even seed, cables can be deleted without approval. Every fifth seed has several questions at once: edits and
+deletes wait side by side, and renames follow the edits that were kept. Half of the other seeds (2, 3, 6, 7 and so on)
+are about kept objects: the approver keeps something, and the source later removes its parent, its neighbour or one of
+its parts. With any seed, the person may answer only one of a source's requests. Apart from the approval rules and
+``max_deletes``, the syncs have the default settings.
 
 * ``inventory`` has the rows of a site, and the edits that people make to them.
 * ``manual_edits`` has the edits that people make in Infrahub instead.
@@ -26,6 +28,7 @@ Apart from the approval rules, the syncs have the default settings.
 * ``steps`` invents the histories of a seed.
 * ``trial`` runs them through the product.
 * ``reviews`` reads what a request shows.
+* ``questions`` tells which changes may share a request, and which edits need no second question.
 * ``checks`` has what must hold, and every exception to that.
 * ``campaign`` is ``make fuzz``. It shrinks and repeats failures.
 

@@ -29,9 +29,11 @@ import structlog
 
 from ledger.cli.main import GC_THRESHOLDS
 from tests.fuzz.checks import Allowance, Checks, Failure
-from tests.fuzz.installation import Installation, run_installation
+from tests.fuzz.installation import Installation, Rules, run_installation
 from tests.fuzz.steps import (
     EXEMPT_CABLES,
+    LIMIT_DELETES,
+    LOW_MAX_DELETES,
     MORE_SITES,
     SITES_PER_SEED,
     Step,
@@ -69,9 +71,11 @@ class Campaign(ExitStack):
     async def run(self, steps: Sequence[Step], log: Callable[[str], None] = lambda _: None) -> Result:
         """Run steps from the first rows on. An exception in the product counts as a failure."""
         installation = await self._get_installation(count_sites(steps))
-        exempts_cables = EXEMPT_CABLES in steps
-        checks = Checks(installation.first_rows, exempts_cables=exempts_cables)
-        async with installation.open_copy(exempts_cables=exempts_cables) as context:
+        rules = Rules(exempts_cables=EXEMPT_CABLES in steps)
+        if LIMIT_DELETES in steps:
+            rules = rules._replace(max_deletes=LOW_MAX_DELETES)
+        checks = Checks(installation.first_rows, exempts_cables=rules.exempts_cables, max_deletes=rules.max_deletes)
+        async with installation.open_copy(rules) as context:
             trial = Trial(installation, context, checks, log)
             try:
                 await trial.run(steps)

@@ -16,6 +16,10 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 * A large prune waits, even if its kind is exempt. The edit of a port arrives while the delete of its cable waits.
 * Once every request has been approved, Infrahub equals the sources, apart from those additions.
 * No sync repeats a reverted change without a decision.
+* Confirming one request changes nothing that only another lists, and the other can still be applied.
+* A request that overwrites a manual edit has only changes that are connected to an edit.
+* No sync asks again about a kept edit, until the row or a person changes that field.
+* If a sync has more deletes than ``max_deletes``, each needs an approver, however they are divided.
 
 ``tests.support.kept_objects`` and ``tests.support.entered_values`` keep the records by which these checks judge.
 """
@@ -28,6 +32,7 @@ from typing import Any, NamedTuple
 
 from ledger.audit.history.found_values import FoundHistory
 from ledger.audit.history.object_history import Blame
+from ledger.events.bodies.policy import DEFAULT_MAX_DELETES
 from ledger.lifecycle.run import Run
 from ledger.lifecycle.sync_status import SyncStatus
 from ledger.plan.records import list_references
@@ -45,7 +50,14 @@ from tests.fuzz.nodes import (
     list_row_entries,
     list_row_facts,
 )
-from tests.fuzz.reviews import Key, Review, ShownFields
+from tests.fuzz.questions import (
+    KeptEdits,
+    count_deletes,
+    iter_foreign_changes,
+    list_plain_edits_beside_deletes,
+    list_unconnected_changes,
+)
+from tests.fuzz.reviews import Key, Review, ShownFields, Subject, apply_shown_values, build_key
 from tests.support.kept_objects import KeptObjects, find_parts, find_referents
 from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts
 
@@ -109,13 +121,15 @@ class Failure(NamedTuple):
 class Checks:
     """Collects the first failure of each site, and counts the allowances that were used."""
 
-    def __init__(self, first_rows: Rows, *, exempts_cables: bool) -> None:
+    def __init__(self, first_rows: Rows, *, exempts_cables: bool, max_deletes: int = DEFAULT_MAX_DELETES) -> None:
         self.failures: dict[int | None, Failure] = {}
         self.allowances: Counter[Allowance] = Counter()
         self.manual_work = ManualWork()
+        self.kept_edits = KeptEdits()
         self._entered = self.manual_work.entered
         self._set_by_hand = self.manual_work.set_by_hand
         self._exempts_cables = exempts_cables
+        self._max_deletes = max_deletes
         self._rows = first_rows  # As the last pass of each source has read them.
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
@@ -140,6 +154,7 @@ class Checks:
     def check_pass(self, source: str, rows: Rows, before: Nodes, after: Nodes) -> None:
         """Check that a pass has deleted nothing, and has left whole what the sources have dropped."""
         self._note_rows(source, rows, before)
+        self.kept_edits.note_pass(source, self._set_by_hand, self._rows, after)
         self._check_entered_values(before, after)
         dropped = self._find_dropped(before, after)
         self._kept.note_rows(before.keys() - dropped)
@@ -189,6 +204,35 @@ class Checks:
                 concerned = {key for key, other in nodes.items() if other.row_id // IDS_PER_SITE == site}
             if self._entered.is_needless_question(concerned):
                 self.fail("only people make manual edits", f"a request says so of this {node.kind}", node.row_id)
+
+    def check_new_request(self, review: Review, nodes: Nodes) -> None:
+        """Check that a request asks one question, which has had no answer. ``nodes`` are those after its pass."""
+        for subject in list_unconnected_changes(review, nodes):
+            self._fail_change("a request about edits has no unconnected change", subject, review, nodes)
+        for subject in list_plain_edits_beside_deletes(review, nodes):
+            self._fail_change("an edit shares no answer with unconnected deletes", subject, review, nodes)
+        for node_id, name in self.kept_edits.list_asked_again(review):
+            self.fail("no sync asks again about a kept edit", f"a request writes {name}", nodes[node_id].row_id)
+
+    def _fail_change(self, check: str, subject: Subject, review: Review, nodes: Nodes) -> None:
+        if isinstance(subject, Key):
+            kind, row_id = subject.kind, int(review.creates[subject][KINDS[subject.kind].marker])
+        else:
+            kind, row_id = nodes[subject].kind, nodes[subject].row_id
+        self.fail(check, f"the change of this {kind} is in the wrong request", row_id)
+
+    def check_delete_limit(
+        self, waiting: Sequence[Review], confirmable: Sequence[Review], before: Nodes, after: Nodes
+    ) -> None:
+        """Check that ``max_deletes`` counts a whole sync. ``confirmable`` are its new requests without an approver."""
+        deleted = before.keys() - after.keys()
+        total = len(deleted) + count_deletes(waiting)
+        if total <= self._max_deletes:
+            return
+        unguarded = deleted.union(*(review.deletes for review in confirmable))
+        for node_id in sorted(unguarded):
+            detail = f"it is one of {total} deletes, but needs no approver"
+            self.fail("max_deletes counts the whole sync", detail, before[node_id].row_id)
 
     def check_verdicts(
         self, source: str, plans: Sequence[Verdicts], before: Nodes, after: Nodes, requests: Requests
@@ -318,6 +362,13 @@ class Checks:
 
     # After each decision
 
+    def check_other_requests(self, review: Review, others: Iterable[Review], before: Nodes, after: Nodes) -> None:
+        """Check that an approval has left alone what only the other waiting requests list."""
+        for other in others:
+            for node_id in iter_foreign_changes(review, other, before, after):
+                node = before.get(node_id) or after[node_id]
+                self.fail("an approval answers only its own request", f"it has changed this {node.kind}", node.row_id)
+
     def check_approval(self, review: Review, before: Nodes, after: Nodes) -> None:
         """Check that an approval has written only what its review showed."""
         self._entered.note_decision(filter(review.shows_loss, self._entered.present))
@@ -335,7 +386,7 @@ class Checks:
                 cut_peers = {peer_id for peer_id in deleted if node_id in review.deletes.get(peer_id, ())}
                 changed = list_changed_fields(before[node_id], node, cut_peers)
             else:
-                shown = review.creates.get(_build_key(node, after), {})
+                shown = review.creates.get(build_key(node, after), {})
                 changed = [name for name, value in node.fields.items() if value]
             for name in changed:
                 if not _is_shown(shown, node, name, after):
@@ -368,6 +419,8 @@ class Checks:
         for node_id in review.updates.keys() - remainder.updates.keys():
             refused += [(node_id, name) for name in review.updates[node_id]]
         self.manual_work.note_rejection(refused, self._rows, before)
+        if not only:  # The person names only deletes. An update that depends on one leaves without an answer.
+            self.kept_edits.note_keep(review, review.updates.keys() - remainder.updates.keys(), before)
         links = {node_id: node.links for node_id, node in before.items()}
         deletes, waiting = review.deletes.keys() & before.keys(), remainder.deletes.keys()
         kept = self._kept.note_rejection(run_id, deletes, links, only=only, remainder=waiting)
@@ -376,6 +429,7 @@ class Checks:
 
     def note_lifted_rejections(self) -> None:
         self.manual_work.note_lifted_rejections()
+        self.kept_edits.note_lifted_rejections()
         self._kept = KeptObjects()
 
     # After each pass and each approval
@@ -447,11 +501,11 @@ class Checks:
         needed = set()
         for fields in [*review.creates.values(), *review.updates.values()]:
             needed.update(fields.get(ENDS, ()))
-        renamed = _apply_shown_values(review, nodes)  # A review refers to objects by their new names.
+        renamed = apply_shown_values(review, nodes)  # A review refers to objects by their new names.
         for (cable, name), ports in self._set_by_hand.items():
             is_moved = name == ENDS and cable in nodes and nodes[cable].links[ENDS] == ports
             is_in_request = cable in review.deletes or ENDS in review.updates.get(cable, {})
-            if is_moved and not is_in_request and any(_build_key(renamed[port], renamed) in needed for port in ports):
+            if is_moved and not is_in_request and any(build_key(renamed[port], renamed) in needed for port in ports):
                 return True
         return False
 
@@ -505,28 +559,8 @@ def _is_shown(shown: ShownFields, node: Node, name: str, nodes: Nodes) -> bool:
         return bool(shown[name] == node.values[name])
     peers = set()
     for peer_id in node.links[name]:
-        peers.add(peer_id if peer_id in shown[name] else _build_key(nodes[peer_id], nodes))
+        peers.add(peer_id if peer_id in shown[name] else build_key(nodes[peer_id], nodes))
     return bool(shown[name] == peers)
-
-
-def _apply_shown_values(review: Review, nodes: Nodes) -> Nodes:
-    """Return the nodes with the attribute values that they will have if a request is approved."""
-    updated = {}
-    for node_id, node in nodes.items():
-        shown = review.updates.get(node_id, {})
-        values = {name: shown.get(name, value) for name, value in node.values.items()}
-        updated[node_id] = replace(node, values=values)
-    return updated
-
-
-def _build_key(node: Node, nodes: Nodes) -> Key:
-    values = []
-    for name in KINDS[node.kind].identifiers:
-        if name in node.links:
-            values.append(frozenset(_build_key(nodes[peer_id], nodes) for peer_id in node.links[name]))
-        else:
-            values.append(node.values[name])
-    return Key(node.kind, tuple(values))
 
 
 def _is_replayed(state: Mapping[str, Any], node: Node, name: str, nodes: Nodes) -> bool:
@@ -543,7 +577,7 @@ def _is_displaced(node: Node, before: Nodes, after: Nodes) -> bool:
     for other in after.values():
         if other.kind != node.kind:
             continue
-        if _build_key(other, after) == _build_key(node, before):
+        if build_key(other, after) == build_key(node, before):
             return True
         if node.kind == CABLE and other.links[ENDS] & node.links[ENDS]:
             return True

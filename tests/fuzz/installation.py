@@ -11,7 +11,7 @@ import shutil
 from collections.abc import AsyncIterator, Collection, Iterator
 from contextlib import AbstractContextManager, ExitStack, asynccontextmanager, chdir, contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 from unittest import mock
 
 import httpx
@@ -22,6 +22,7 @@ from ledger import load_settings
 from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 from ledger.app.worker.scheduler import run_pass
+from ledger.events.bodies.policy import DEFAULT_MAX_DELETES
 from scripts.paths import ROOT
 from tests.fuzz.inventory import KINDS, LISTS, SOURCES, UNMAPPED, Inventory, export_rows
 from tests.fuzz.nodes import Node, Nodes, Rows, list_node_facts, list_row_facts
@@ -31,6 +32,13 @@ from tests.support.servers.sandbox import RunningSandbox
 
 APPROVER = "grace"
 _SCHEMA_LIBRARY = ROOT / "tests/data/schema-library/schema-api.json.xz"
+
+
+class Rules(NamedTuple):
+    """The settings in which histories differ."""
+
+    exempts_cables: bool = False
+    max_deletes: int = DEFAULT_MAX_DELETES
 
 
 class Installation:
@@ -47,7 +55,7 @@ class Installation:
     async def load(self) -> None:
         """Sync the first rows, and save the result."""
         self._work.mkdir(parents=True)
-        async with self._open(self._template, exempts_cables=False) as context:
+        async with self._open(self._template, Rules()) as context:
             self.token = SecretStr((await create_token(context, APPROVER, Role.APPROVER)).text)
             for entry in context.settings.sync:
                 self.publish(entry.name, self.first_rows)
@@ -57,14 +65,14 @@ class Installation:
         shutil.copytree(self._work, self._saved_work)
 
     @asynccontextmanager
-    async def open_copy(self, *, exempts_cables: bool) -> AsyncIterator[Context]:
+    async def open_copy(self, rules: Rules) -> AsyncIterator[Context]:
         """Return to what ``load`` has saved, and yield the context of a copy of its ledger."""
         shutil.rmtree(self._work)
         shutil.copytree(self._saved_work, self._work)
         self.sandbox.store.restore(self._backup)
         database = self._postgres.create_database(self._template)
         try:
-            async with self._open(database, exempts_cables=exempts_cables) as context:
+            async with self._open(database, rules) as context:
                 yield context
         finally:
             self.sandbox.faults.clear()
@@ -101,20 +109,21 @@ class Installation:
         return nodes
 
     @asynccontextmanager
-    async def _open(self, database: str, *, exempts_cables: bool) -> AsyncIterator[Context]:
-        self._write_settings(exempts_cables=exempts_cables)
+    async def _open(self, database: str, rules: Rules) -> AsyncIterator[Context]:
+        self._write_settings(rules)
         variables = {"APPLY_LEDGER_DSN": self._postgres.dsn(database), "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
         environment = CommandLine(self._work, self.sandbox, "main", self._work, variables).environment
         with chdir(self._work), mock.patch.dict(os.environ, environment, clear=True), bypass_http(self.sandbox):
             async with Context.open(load_settings()) as context:
                 yield context
 
-    def _write_settings(self, *, exempts_cables: bool) -> None:
-        deletes = '{ except = ["DcimCable"] }' if exempts_cables else "true"
+    def _write_settings(self, rules: Rules) -> None:
+        deletes = '{ except = ["DcimCable"] }' if rules.exempts_cables else "true"
         lines = [
             "[[destination]]",
             f'url = "{self.sandbox.url}"',
             f"require_approval = {{ deletes = {deletes}, more_than = {200 * self.sites} }}",
+            f"max_deletes = {rules.max_deletes}",
         ]
         for source in SOURCES:
             lines += ["[[sync]]", f'name = "{source}"', f'config_file = "{source}.yml"']

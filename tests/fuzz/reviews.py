@@ -1,11 +1,12 @@
 """What the review of a request shows to the person who decides it, read from the output of ``show --output json``."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 from ledger.plan.records import list_references
 from tests.fuzz.inventory import KINDS
+from tests.fuzz.nodes import Node, Nodes
 from tests.support.entered_values import Entry
 
 _CAUSES_ABOUT_EDITS = ("manual_edit", "unconfirmed_delete")
@@ -19,6 +20,8 @@ class Key(NamedTuple):
     values: tuple[Any, ...]
 
 
+Subject = str | Key
+"""The object of a change: the id of an existing node, or the key of a new one."""
 ShownFields = Mapping[str, Any]
 """New values by field name. A link is the set of its peers, each given by its ``Key`` or its node id."""
 
@@ -35,6 +38,7 @@ class Review:
         deleted_values: The attributes of each deleted node, by node id.
         about_edits: The nodes whose updates are said to overwrite a manual edit, or whose deletes are said to take an
             entered value. Each has the ids of the nodes that its change writes or removes.
+        causes: Why each change is said to wait. A change without a cause only depends on another.
         names_keeper: Whether the reason for a hold names the person, which says that she has kept an object.
     """
 
@@ -44,7 +48,12 @@ class Review:
     cascaded: set[str] = field(default_factory=set)
     deleted_values: dict[str, Mapping[str, Any]] = field(default_factory=dict)
     about_edits: dict[str, set[str]] = field(default_factory=dict)
+    causes: dict[Subject, set[str]] = field(default_factory=dict)
     names_keeper: bool = False
+
+    def select(self, cause: str) -> set[Subject]:
+        """Return the objects whose changes are said to wait for a cause."""
+        return {subject for subject, causes in self.causes.items() if cause in causes}
 
     def shows_loss(self, entry: Entry) -> bool:
         """Return whether whoever approves the request has been told that an entered value or link would go."""
@@ -67,7 +76,8 @@ def read_review(document: Mapping[str, Any], person: str) -> Review:
             review.creates[_read_key(kind, identity)] = _read_fields(kind, identity | changes)
         elif resource["action"] == "update":
             review.updates[resource["destination_id"]] = _read_fields(kind, changes)
-        causes = {resource.get("hold"), *resource.get("hidden_holds", ())}
+        causes = {resource.get("hold"), *resource.get("hidden_holds", ())} - {None}
+        review.causes[resource["destination_id"] or _read_key(kind, identity)] = causes
         if resource["destination_id"] and not causes.isdisjoint(_CAUSES_ABOUT_EDITS):
             removed = {member["id"] for member in resource.get("cascade", ())}
             review.about_edits[resource["destination_id"]] = {resource["destination_id"], *removed}
@@ -77,6 +87,40 @@ def read_review(document: Mapping[str, Any], person: str) -> Review:
             if member["id"] != resource["destination_id"]:
                 review.cascaded.add(member["id"])
     return review
+
+
+def describe_changes(review: Review, nodes: Nodes) -> str:
+    """Return a line such as "update 11 (manual_edit), delete 20 (approval_rule)". The numbers are row ids."""
+    texts = []
+    for subject, causes in review.causes.items():
+        if isinstance(subject, Key):
+            change = f"create {review.creates[subject][KINDS[subject.kind].marker]}"
+        elif subject in nodes:
+            change = f"{'update' if subject in review.updates else 'delete'} {nodes[subject].row_id}"
+        else:
+            continue
+        texts.append(f"{change} ({', '.join(sorted(causes))})" if causes else change)
+    return ", ".join(texts)
+
+
+def apply_shown_values(review: Review, nodes: Nodes) -> Nodes:
+    """Return the nodes with the attribute values that they will have if a request is approved."""
+    updated = {}
+    for node_id, node in nodes.items():
+        shown = review.updates.get(node_id, {})
+        values = {name: shown.get(name, value) for name, value in node.values.items()}
+        updated[node_id] = replace(node, values=values)
+    return updated
+
+
+def build_key(node: Node, nodes: Nodes) -> Key:
+    values = []
+    for name in KINDS[node.kind].identifiers:
+        if name in node.links:
+            values.append(frozenset(build_key(nodes[peer_id], nodes) for peer_id in node.links[name]))
+        else:
+            values.append(node.values[name])
+    return Key(node.kind, tuple(values))
 
 
 def _read_key(kind: str, identity: Mapping[str, Any]) -> Key:

@@ -20,12 +20,16 @@ A step is a word and its arguments. Semicolons separate the steps::
     The schedule of a source runs once.
 ``approve``, ``reject``
     A person decides every request that waits.
+``approve_oldest``, ``approve_newest``, ``reject_oldest``, ``reject_newest``
+    A person decides one request of each source. One pass asks about manual edits first.
 ``keep 10``
     A person rejects the delete of this row's object by name. The rest of the request goes on waiting.
 ``freeze``, ``unfreeze``
     A person freezes the destination, or ends that.
 ``exempt_cables``
     For the whole history, deleting a cable needs no approval.
+``limit_deletes``
+    For the whole history, ``max_deletes`` is 2.
 ``more_sites 2000``
     The sources have all sites up to that of this id. With only one, the delete of two cables is a mass delete.
 
@@ -33,7 +37,7 @@ A step with row ids belongs to one site. All sites share the others.
 """
 
 import random
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence, Set
 from itertools import product
 from typing import NamedTuple
 
@@ -59,6 +63,7 @@ from tests.fuzz.inventory import (
 )
 
 SITES_PER_SEED = 15
+LOW_MAX_DELETES = 2
 _DAYS = 3
 _MAX_EDITS_A_DAY = 3
 _CHANCE_OF_LOSS = 0.04  # For each edit.
@@ -71,6 +76,7 @@ _CHANCE_OF_ANNOTATION = 0.5  # For each edit that deletes rows.
 _CHANCE_OF_ADDED_LINK = 0.2  # For each site and day.
 _CHANCE_OF_HAND_MADE_SWITCH = 0.1  # For each site and day.
 _CHANCE_OF_LATE_EDITS = 0.25  # For each day: the manual edits come between the passes and the decision.
+_CHANCE_OF_PARTIAL_ANSWER = 0.4  # For each decision.
 
 _EDITS: dict[tuple[str, ...], int] = {
     # The edit and the kinds of its rows: how often it is tried.
@@ -125,6 +131,15 @@ _ROUTINE_EDITS = {
     if edit[0] in ("rename", "add_switch", "set_serial", "move", "toggle_tag", "add_port", "set_mtu", "add_address")
 }
 
+# The histories of every fifth seed have several questions at once.
+_CHANCE_OF_EMERGENCY = 0.6  # For each site and day: a manual edit.
+_CHANCE_OF_RENAME = 0.6  # For each site and day, once it has had a manual edit.
+_CHANCE_OF_CABLE_WORK = 0.25  # For each site and day.
+_CHANCE_OF_EDIT_AT_CABLE = 0.5  # For each cable that is worked on: one of its ports is edited by hand.
+_CHANCE_OF_ANY_EDIT = 0.15  # For each site and day.
+_CABLE_WORK: dict[tuple[str, ...], int] = {("delete", CABLE): 1, ("recable", CABLE, PORT): 12}
+_PARTIAL_ANSWERS = ["approve_oldest", "approve_newest", "reject_oldest", "reject_newest"]
+
 _MANUAL_EDITS = [
     ("set_serial", DEVICE),
     ("set_mtu", PORT),
@@ -157,6 +172,7 @@ class Step(NamedTuple):
 
 
 EXEMPT_CABLES = Step("exempt_cables")
+LIMIT_DELETES = Step("limit_deletes")
 MORE_SITES = Step("more_sites", (2 * IDS_PER_SITE,))
 
 
@@ -191,11 +207,28 @@ def select_site(steps: Sequence[Step], site: int) -> list[Step]:
 def invent_steps(seed: int) -> list[Step]:
     """Return the histories of a seed.
 
-    Even seeds exempt cables from approval. The seeds 2, 3, 6, 7 and so on are about kept objects.
+    Even seeds exempt cables from approval. Multiples of 5 have several questions at once, and multiples of 10 also a
+    low ``max_deletes``. Of the other seeds, 2, 3, 6, 7 and so on are about kept objects.
     """
     steps = [EXEMPT_CABLES] if seed % 2 == 0 else []
+    if seed % 10 == 0:
+        steps.append(LIMIT_DELETES)
+    if seed % 5 == 0:
+        return steps + _invent_questions(seed)
     is_about_kept_objects = seed % 4 >= 2
-    return steps + (_invent_removals(seed) if is_about_kept_objects else _invent_ordinary_days(seed))
+    days = _invent_removals(seed) if is_about_kept_objects else _invent_ordinary_days(seed)
+    return steps + _answer_in_part(random.Random(f"answers {seed}"), days)
+
+
+def _answer_in_part(rng: random.Random, steps: Sequence[Step]) -> list[Step]:
+    """Return the steps with some decisions that cover only one request of each source."""
+    changed = []
+    for step in steps:
+        if step.action in ("approve", "reject") and rng.random() < _CHANCE_OF_PARTIAL_ANSWER:
+            changed.append(Step(f"{step.action}_{rng.choice(['oldest', 'newest'])}"))
+        else:
+            changed.append(step)
+    return changed
 
 
 def _invent_ordinary_days(seed: int) -> list[Step]:
@@ -320,6 +353,64 @@ def _invent_evening(rng: random.Random, manual_edits: Sequence[Step]) -> list[St
         position = steps.index(Step(decision))
         return [*steps[:position], *manual_edits, *steps[position:]]
     return [*manual_edits, *steps]
+
+
+# Histories with several questions at once
+
+
+def _invent_questions(seed: int) -> list[Step]:
+    """Return histories in which edits and deletes wait side by side, and renames follow the first day's kept edits."""
+    rng = random.Random(seed)
+    inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
+    edited_rows: list[set[int]] = [set() for _ in inventories]
+    steps = []
+    for day in range(_DAYS):
+        manual_edits = []
+        for site in range(SITES_PER_SEED):
+            new = site * IDS_PER_SITE + FIRST_NEW_ID + 100 * day
+            by_hand = []
+            renames = _invent_renames(rng, inventories[site], new, edited_rows[site])
+            if rng.random() < _CHANCE_OF_EMERGENCY:
+                by_hand.append(_invent_manual_edit(rng, inventories[site], new + 90))
+            for rename in renames:
+                steps.append(rename)
+                inventories[site] = inventories[site].edit(rename.action, *rename.ids)
+            if inventories[site].select(CABLE) and rng.random() < _CHANCE_OF_CABLE_WORK:
+                before = inventories[site]
+                edit, inventories[site] = _invent_edit(rng, before, new + 10, _CABLE_WORK)
+                steps.append(edit)
+                by_hand += _invent_edits_at_cable(rng, before, edit.ids[1], new + 80)
+            if rng.random() < _CHANCE_OF_ANY_EDIT:
+                edit, inventories[site] = _invent_edit(rng, inventories[site], new + 20)
+                steps.append(edit)
+            for edit in by_hand:
+                edited_rows[site].update(edit.ids[1:])
+            manual_edits += by_hand
+        passes = [Step("pass", source=source) for source in rng.sample(SOURCES, len(SOURCES))]
+        first_answer = "reject_oldest" if day == 0 else rng.choice(_PARTIAL_ANSWERS)
+        second_answer = rng.choice(["approve", *_PARTIAL_ANSWERS])
+        steps += [*manual_edits, *passes, Step(first_answer), Step(second_answer)]
+    return steps
+
+
+def _invent_renames(rng: random.Random, inventory: Inventory, new: int, edited_rows: Set[int]) -> list[Step]:
+    """Return perhaps the rename of a row that a manual edit has named, or of its parent or one of its peers."""
+    related = set(edited_rows & inventory.rows.keys())
+    for row_id in sorted(related):
+        for link in KINDS[inventory.rows[row_id].kind].links:
+            related.update(inventory[row_id][link])
+    candidates = [row_id for row_id in sorted(related) if inventory.rows[row_id].kind != ADDRESS]
+    if not candidates or rng.random() >= _CHANCE_OF_RENAME:
+        return []
+    return [Step("rename", (new, rng.choice(candidates)))]
+
+
+def _invent_edits_at_cable(rng: random.Random, inventory: Inventory, row_id: int, new: int) -> list[Step]:
+    """Return perhaps a manual edit of a port of a cable. The row of a restore need not be a cable, or exist."""
+    ports = inventory[row_id].get(ENDS, []) if row_id in inventory.rows else []
+    if not ports or rng.random() >= _CHANCE_OF_EDIT_AT_CABLE:
+        return []
+    return [Step(BY_HAND + "set_mtu", (new, rng.choice(ports)))]
 
 
 # Histories about kept objects

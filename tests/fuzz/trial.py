@@ -2,7 +2,7 @@
 
 import json
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence, Set
 
 from ledger import Application
 from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
@@ -25,7 +25,7 @@ from tests.fuzz.installation import APPROVER, Installation
 from tests.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
 from tests.fuzz.manual_edits import ManualEditor
 from tests.fuzz.nodes import Nodes, list_node_facts
-from tests.fuzz.reviews import Review, read_review
+from tests.fuzz.reviews import Review, describe_changes, read_review
 from tests.fuzz.steps import BY_HAND, Step
 from tests.support.removal_reasons import list_reasons, record_verdicts
 
@@ -51,6 +51,7 @@ class Trial:
         self._inventories = [Inventory(site) for site in range(installation.sites)]
         self._faults: list[ActiveFault] = []
         self._reviews: dict[str, Review] = {}
+        self._current_requests: set[str] = set()  # Nobody has edited Infrahub since a pass left these waiting.
         self._is_frozen = False
         self._before_last_write: Nodes | None = None
 
@@ -76,10 +77,10 @@ class Trial:
         match step.action:
             case "pass":
                 await self._sync(step.source)
-            case "approve":
-                await self._approve()
-            case "reject":
-                await self._reject()
+            case "approve" | "approve_oldest" | "approve_newest":
+                await self._approve(await self._choose_requests(step.action))
+            case "reject" | "reject_oldest" | "reject_newest":
+                await self._reject(await self._choose_requests(step.action))
             case "keep":
                 await self._keep(step.ids[0])
             case "freeze":
@@ -89,7 +90,7 @@ class Trial:
                 await self._unfreeze()
             case "lose_response" | "lose_request":
                 self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
-            case "exempt_cables" | "more_sites":
+            case "exempt_cables" | "limit_deletes" | "more_sites":
                 pass  # The installation was opened that way.
             case "add_switch_twice":
                 self._add_switch_twice(step)
@@ -117,6 +118,7 @@ class Trial:
         after = self._installation.read_nodes()
         if after != before:
             self._checks.note_manual_edit(before, after)
+            self._current_requests.clear()
             self._before_last_write = None  # A revert would leave this edit alone.
             self._count(f"{edit} by hand")
 
@@ -159,15 +161,33 @@ class Trial:
         waiting, rejected = await self._read_deletes("waiting", source), await self._read_deletes("rejected", source)
         self._checks.check_verdicts(source, plans, before, after, Requests(waiting, rejected, bool(older_requests)))
         self.situations.update(list_reasons(plans))
-        for run_id in (await self._list_requests("waiting", [source])).keys() - older_requests.keys():
-            review = await self._read_review(run_id)
-            self._checks.check_questions(review, before)
-            for node_id in review.about_edits:
-                self._count(f"asked about {'an entered value' if node_id in review.deletes else 'a manual edit'}")
+        await self._check_requests(source, older_requests.keys(), before, after)
         if status.state == "in_sync":
             self._checks.check_in_sync(source, rows, after)
             self._checks.check_kept_count(status, after)
         return status.state == "in_sync" and not status.waiting_runs
+
+    async def _check_requests(self, source: str, older_ids: Set[str], before: Nodes, after: Nodes) -> None:
+        """Check the requests that a pass has left waiting."""
+        waiting = await self._list_requests("waiting", [source])
+        reviews = {run_id: await self._read_review(run_id) for run_id in waiting}
+        new_ids = [run_id for run_id in waiting if run_id not in older_ids]
+        for run_id in new_ids:
+            review = reviews[run_id]
+            self._log(f"    request for {describe_changes(review, after)}")
+            self._checks.check_questions(review, before)
+            self._checks.check_new_request(review, after)
+            for node_id in review.about_edits:
+                self._count(f"asked about {'an entered value' if node_id in review.deletes else 'a manual edit'}")
+        confirmable = [reviews[run_id] for run_id in new_ids if not waiting[run_id].request.needs_approver]
+        self._checks.check_delete_limit(list(reviews.values()), confirmable, before, after)
+
+        self._current_requests.update(waiting)
+        self.situations.update(self._checks.kept_edits.list_situations(after))
+        if len(new_ids) > 1:
+            self._count("several requests from one pass")
+        if sum(bool(review.deletes) for review in reviews.values()) > 1:
+            self._count("deletes in several requests")
 
     async def _run_pass(self, source: str) -> None:
         [entry] = [entry for entry in self._context.settings.sync if entry.name == source]
@@ -190,12 +210,30 @@ class Trial:
 
     # The person
 
-    async def _approve(self) -> None:
-        for run_id in await self._list_requests("waiting"):
+    async def _choose_requests(self, action: str) -> dict[str, Approval]:
+        """Return the waiting requests that a step answers: all of them, or the oldest or the newest of each source."""
+        _, _, which = action.partition("_")
+        if not which:
+            return await self._list_requests("waiting")
+        chosen = {}
+        for source in SOURCES:
+            waiting = await self._list_requests("waiting", [source])
+            by_age = sorted(waiting.values(), key=lambda approval: approval.seniority)
+            if by_age:
+                approval = by_age[0] if which == "oldest" else by_age[-1]
+                chosen[approval.run_id] = approval
+            if len(by_age) > 1:
+                self._count(f"only the {which} request answered")
+        return chosen
+
+    async def _approve(self, requests: Mapping[str, Approval]) -> None:
+        for run_id in requests:
             review, before = await self._read_review(run_id), self._installation.read_nodes()
             if self._checks.needs_taken_port(review, before):
                 self._checks.allow(Allowance.TAKEN_PORT)
                 continue
+            other_ids = (await self._list_requests("waiting")).keys() - {run_id}
+            others = [await self._read_review(other_id) for other_id in other_ids]
             try:
                 await self._person.approve(run_id, reason="Yes.", token=self._installation.token)
             except ApplyLedgerError as error:
@@ -207,11 +245,15 @@ class Trial:
                 self._checks.fail("an approval is refused during a freeze", "it was accepted")
                 continue
             run = await self._app.wait(run_id)
-            self._checks.check_approval(review, before, self._note_writes(before))
+            after = self._note_writes(before)
+            self._checks.check_other_requests(review, others, before, after)
+            self._checks.check_approval(review, before, after)
+            if run_id in self._current_requests and run.state != "applied":
+                self._checks.fail("requests can be answered in any order", f"a run is {run.state}: {run.message}")
             self._count(f"approved and {run.state}", run.message)
 
-    async def _reject(self) -> None:
-        for run_id, approval in (await self._list_requests("waiting")).items():
+    async def _reject(self, requests: Mapping[str, Approval]) -> None:
+        for run_id, approval in requests.items():
             doubts_ids = any(hold.cause == "reassigned_ids" for hold in approval.request.holds)
             if doubts_ids and not approval.request.spares_renames:
                 self._checks.allow(Allowance.DOUBTED_IDS)
@@ -281,7 +323,7 @@ class Trial:
             unsettled = [source for source in unsettled if not await self._sync(source)]
             if not unsettled:
                 break
-            await self._approve()
+            await self._approve(await self._list_requests("waiting"))
         check = "approving everything ends in sync"
         rows, nodes = export_rows(self._inventories), self._installation.read_nodes()
         self._checks.require_equal(
