@@ -1,6 +1,7 @@
 """Some random histories, and those that once showed a fault. ``tests.fuzz`` describes them."""
 
 from collections.abc import Callable, Iterator, Sequence
+from typing import Any
 from unittest import mock
 
 import pytest
@@ -117,6 +118,56 @@ async def test_drift_lists_an_added_tag_after_a_write_has_removed_the_last_tag_o
     result = await campaign.run(parse_steps("recreate 120 30; hand_toggle_tag 190 30 7; pass east; approve"))
     assert result.failures == []
     assert result.situations["kept value"] == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("answers", ["approve_oldest; reject", "approve_newest; reject", "reject_oldest; approve"])
+async def test_edit_and_unrelated_delete_are_answered_in_either_order(campaign: Campaign, answers: str) -> None:
+    result = await campaign.run(parse_steps(f"hand_set_mtu 100 13; delete 110 25; pass east; {answers}; pass east"))
+    assert result.failures == []
+    assert result.situations["several requests from one pass"]
+
+
+@pytest.mark.slow
+async def test_delete_shares_its_request_only_with_the_overwrite_that_it_needs(
+    campaign: Campaign,
+) -> None:
+    edits = "hand_set_mtu 100 12; hand_set_serial 110 30"
+    result = await campaign.run(parse_steps(f"{edits}; delete 120 92; pass east; approve_newest; approve"))
+    assert result.failures == []
+    assert result.situations["several requests from one pass"]
+
+
+@pytest.mark.slow
+async def test_history_fails_if_an_approval_also_answers_the_other_request(campaign: Campaign) -> None:
+    approve = Application.approve
+
+    async def approve_all(app: Application, run_id: str, **options: Any) -> None:
+        for run in await app.list_runs():
+            if run.state == "waiting":
+                await approve(app, run.run_id, **options)
+                await app.wait(run.run_id)
+
+    with mock.patch.object(Application, "approve", approve_all):
+        result = await campaign.run(parse_steps("hand_set_mtu 100 13; delete 110 25; pass east; approve_newest"))
+    assert result.failures[0].check == "an approval answers only its own request"
+
+
+@pytest.mark.slow
+async def test_kept_edits_outlast_the_renames_of_their_objects_parents_and_peers(campaign: Campaign) -> None:
+    edits = "hand_set_mtu 100 13; hand_set_untagged_vlan 110 22 91; hand_replug 120 82 21 33"
+    renames = "rename 200 13; rename 210 10; rename 220 91; rename 230 92; rename 240 33; rename 250 32"
+    result = await campaign.run(parse_steps(f"{edits}; pass east; reject; {renames}; pass east; pass east"))
+    assert result.failures == []
+    assert result.situations["kept edit after a rename"]
+
+
+@pytest.mark.slow
+async def test_exempt_cables_exceed_max_deletes_together_although_one_waits_with_an_edit(campaign: Campaign) -> None:
+    deletes = "hand_set_mtu 100 11; recable 110 81 13; delete 1100 1081; delete 2100 2081"
+    result = await campaign.run(parse_steps(f"exempt_cables; limit_deletes; {deletes}; pass east; approve_oldest"))
+    assert result.failures == []
+    assert result.situations["deletes in several requests"]
 
 
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:

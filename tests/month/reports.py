@@ -89,7 +89,7 @@ def find_unwritten_renames(changes: Sequence[Held]) -> dict[str, str]:
 def list_requests(held: Sequence[Held]) -> list[Request]:
     """Return the requests of some changes that nobody has decided on, oldest first."""
     undecided = [item for item in held if item.approval.state == "waiting"]
-    undecided.sort(key=lambda item: item.approval.request.created_at)
+    undecided.sort(key=lambda item: item.approval.seniority)
     requests = []
     for run_id, items in group_by_request(undecided).items():
         changes = {item.change.fingerprint if item.change.operation else repr(item.change.claim) for item in items}

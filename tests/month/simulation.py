@@ -340,6 +340,8 @@ class Month:
             earlier_requests=earlier_requests,
             requests=list_requests(held),
         )
+        new_runs = {request.run_id for request in outcome.requests} - {request.run_id for request in earlier_requests}
+        self.counts["pass_with_several_new_requests"] += len(new_runs) > 1
         require(AFTER_A_PASS, self.history, outcome)
         require_true_verdicts(self.history, outcome, plans, before=before, held=held, proposed=report.proposed)
         self.counts.update(list_reasons(plans))

@@ -123,7 +123,7 @@ class History:
         for _ in range(random.randrange(5)):
             self.edit_source(source)
         planned = await self.plan(source, force=random.random() < 0.25, overwrite_edits=random.random() < 0.3)
-        if planned.run.held_part is not None:
+        if planned.run.held_parts:
             await self.apply(planned)
         else:
             await random.choice([self.apply, self.apply, self.postpone, self.crash])(planned)
@@ -201,9 +201,9 @@ class History:
         return Pass(name, stated, conflicts if force else set(), new_hosts, run, overwrites_edits=overwrite_edits)
 
     async def apply(self, planned: Pass) -> None:
-        """Apply a plan. If a part of it waits, confirm that."""
-        request = planned.run.held_part
-        if request is None:
+        """Apply a plan. If parts of it wait, confirm each."""
+        requests = planned.run.held_parts
+        if not requests:
             await self.check_fresh(planned, await self.commit(planned))
             return
         assert not self.is_mirror
@@ -211,8 +211,11 @@ class History:
         assert not self.entered.is_needless_question(map(str, HOSTS))
         await self.apply_until_request(planned.run)
         log.info("confirmed")
-        await self.pipeline.decide("plan.approved", request.run_id)
-        await self.check_fresh(replace(planned, overwrites_edits=True), await self.pipeline.drain(request.run_id))
+        for request in requests:
+            await self.pipeline.decide("plan.approved", request.run_id)
+            outcome = await self.pipeline.drain(request.run_id)
+            assert outcome.exit_code is ExitCode.DONE, self.pipeline.log[-1].body.decode()
+        await self.check_fresh(replace(planned, overwrites_edits=True), outcome)
 
     async def apply_until_request(self, run: Plan) -> None:
         """Commit all parts of a plan, and require that what runs without a decision takes nothing that was entered."""

@@ -384,7 +384,8 @@ class FolderHistory:
         facts = replace(self._build_facts(before), has_older_request=bool(await self._list_waiting()))
         with record_verdicts() as plans:
             result = await self.app.sync(self.config_file, self.options)
-        print("sync", result.plan.counts, "waiting:", result.held_run and result.held_run.run_id)
+        requests = filter(None, [result.held_run, *result.other_requests])
+        print("sync", result.plan.counts, "waiting:", *(run.run_id for run in requests))
         for finding in result.plan.findings:
             print("  problem:", finding.message)
         assert result.run is None or result.run.state in ("applied", "waiting"), result.run.ending

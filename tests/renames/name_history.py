@@ -182,7 +182,7 @@ class NameHistory:
         for finding in result.plan.findings:
             print("  problem:", finding.message)
 
-        for run in filter(None, [result.run, result.held_run]):
+        for run in filter(None, [result.run, result.held_run, *result.other_requests]):
             assert run.state in ("applied", "waiting"), f"The sync has failed: {run.message}"
         after = self._read_devices()
         assert self._list_foreign_values(before, after) == [], "An object has received the values of another."
