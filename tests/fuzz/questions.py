@@ -74,9 +74,12 @@ def _connect_changes(review: Review, nodes: Nodes) -> Mapping[Any, set[Any]]:
     """Return a graph of the changes, in which keys join those that concern the same object or the same name."""
     renamed = apply_shown_values(review, nodes)
     own_keys: dict[Subject, set[Key]] = {}
+    changed_keys: set[Key] = set()  # They appear or vanish. A switch's new serial means nothing to its ports.
     for subject in _list_subjects(review, nodes):
         own_keys[subject] = {_resolve(subject, nodes), _resolve(subject, renamed)}
-    changed_keys = set().union(*own_keys.values())
+        is_renamed = len(own_keys[subject]) > 1
+        if is_renamed or subject not in review.updates:
+            changed_keys |= own_keys[subject]
 
     graph: dict[Any, set[Any]] = defaultdict(set)
     for subject, keys in own_keys.items():

@@ -164,7 +164,7 @@ async def test_kept_edits_outlast_the_renames_of_their_objects_parents_and_peers
 
 @pytest.mark.slow
 async def test_exempt_cables_exceed_max_deletes_together_although_one_waits_with_an_edit(campaign: Campaign) -> None:
-    deletes = "hand_set_mtu 100 11; recable 110 81 13; delete 1100 1081; delete 2100 2081"
+    deletes = "hand_set_mtu 100 11; hand_annotate 110 81; recable 120 81 13; delete 1100 1081; delete 2100 2081"
     result = await campaign.run(parse_steps(f"exempt_cables; limit_deletes; {deletes}; pass east; approve_oldest"))
     assert result.failures == []
     assert result.situations["deletes in several requests"]

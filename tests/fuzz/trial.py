@@ -158,10 +158,10 @@ class Trial:
         if status.error:
             self._checks.fail("a pass completes", status.error)
         self._checks.check_pass(source, rows, before, after)
+        await self._check_requests(source, older_requests.keys(), before, after)
         waiting, rejected = await self._read_deletes("waiting", source), await self._read_deletes("rejected", source)
         self._checks.check_verdicts(source, plans, before, after, Requests(waiting, rejected, bool(older_requests)))
         self.situations.update(list_reasons(plans))
-        await self._check_requests(source, older_requests.keys(), before, after)
         if status.state == "in_sync":
             self._checks.check_in_sync(source, rows, after)
             self._checks.check_kept_count(status, after)
