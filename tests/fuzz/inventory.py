@@ -26,6 +26,8 @@ LISTS = {"tags": math.inf, "tagged_vlan": math.inf, ENDS: 2}
 """The links that can have several peers, and how many."""
 PARENT_LINKS = ("device", "interface")
 """The links whose row is deleted with its peer."""
+_MANDATORY_LINKS = {DEVICE: "location", VLAN: "vlan_group"}
+"""The links whose peer the source refuses to delete while they exist."""
 
 Fields = dict[str, Any]
 """Values and links by name. Every link is a list of row ids, even if it has one peer at most."""
@@ -380,7 +382,7 @@ class Inventory:
                     raise InvalidEditError
                 if len(row.fields[link]) > LISTS.get(link, 1):
                     raise InvalidEditError
-            if row.kind == DEVICE and not row.fields["location"]:
+            if row.kind in _MANDATORY_LINKS and not row.fields[_MANDATORY_LINKS[row.kind]]:
                 raise InvalidEditError
             if row.kind == DEVICE and row_id % IDS_PER_SITE >= FIRST_NEW_ID:
                 self._refuse_shared_name(row.fields["name"])

@@ -20,8 +20,8 @@ These two cases also apply to a sync that writes directly to Infrahub. The other
 the source's open proposal.
 
 Branch-agnostic data is shared by all Infrahub branches, so writes to that data cannot be proposed. These writes wait
-for a decision, and are then applied directly. A sync can make only one request, so other changes that need a
-decision are skipped in the meantime.
+for a decision, and are then applied directly. Other changes that need a decision could share their request, and so
+are skipped in the meantime.
 """
 
 from collections.abc import Mapping, Sequence, Set
