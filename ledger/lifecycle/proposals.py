@@ -5,7 +5,7 @@ default branch records the commit, any approvals or rejections, and the progress
 separate branch records the writes.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from typing import Literal
 
@@ -104,10 +104,13 @@ class Proposal(View):
         """Whether a person can still merge the proposal, as far as the ledger knows."""
         return self.state in ("open", "closing")
 
-    def is_replaced(self, others: Iterable[Proposal]) -> bool:
-        """Return whether the proposal was never opened, and its source has since begun to deliver another run."""
-        starts = (other.started_at for other in others if other.source == self.source)
-        return self.state == "preparing" and any(start > self.started_at for start in starts)
+    def is_replaced(self, oldest_first: Sequence[Proposal]) -> bool:
+        """Return whether the proposal was never opened, and its source has since begun to deliver another run.
+
+        ``oldest_first`` is in the order of the log, and has this proposal unless it has a later one of its source.
+        """
+        latest = next((other for other in reversed(oldest_first) if other.source == self.source), self)
+        return self.state == "preparing" and latest.run_id != self.run_id
 
 
 class Backlog(View):

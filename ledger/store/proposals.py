@@ -53,13 +53,16 @@ class ProposalQueries:
         return [proposal for proposal in proposals if not proposal.is_branch_removed]
 
     async def read(self, binding_id: int, run_ids: Collection[str]) -> list[Proposal]:
-        """Return the proposals of some distinct runs, oldest first."""
+        """Return the proposals of some distinct runs, in the order in which the log has their latest starts."""
         if not run_ids:
             return []
         proposals: dict[str, Proposal] = {}
         for row in await self._session.fetch_all("proposal_events", binding_id, list(run_ids)):
             event = parse_event(row)
-            proposal = advance_proposal(proposals.get(row["run_id"]), event, parse_body(event))
+            body = parse_body(event)
+            if isinstance(body, DeliveryStarted):  # A delivery that starts again moves to the end.
+                proposals.pop(row["run_id"], None)
+            proposal = advance_proposal(proposals.get(row["run_id"]), event, body)
             if proposal is not None:
                 proposals[proposal.run_id] = proposal
         return [await self._servers.locate_proposal(item) if item.is_open else item for item in proposals.values()]

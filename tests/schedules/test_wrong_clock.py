@@ -1,38 +1,15 @@
 """The latest run or pass is the latest in the log, whatever the database's clock said."""
 
-from collections.abc import AsyncIterator, Callable
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
-
 import pytest
 
 from ledger.store.runs import RunFilter
 from ledger.web.pagination import paginate_runs
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import Installation
-from tests.support.ledgers.store import connection_to
-
-WrongClock = Callable[[int], AbstractAsyncContextManager[None]]
+from tests.support.ledgers.clock import wrong_clock
 
 # One step is stamped a month too late, or the step after it a month too early.
 each_error = pytest.mark.parametrize(("earlier_error", "later_error"), [(30, 0), (0, -30)])
-
-
-@pytest.fixture
-def wrong_clock(private_dsns: dict[str, str]) -> WrongClock:
-    """Return a context manager in which events and passes are stamped wrong by a number of days."""
-
-    @asynccontextmanager
-    async def shift(days: int) -> AsyncIterator[None]:
-        async with connection_to(private_dsns["admin"]) as admin:
-            read = "select pg_get_functiondef($1::text::regproc)"
-            definitions = [await admin.fetchval(read, f"ledger.{name}") for name in ("insert_events", "record_pass")]
-            for definition in definitions:
-                await admin.execute(definition.replace("clock_timestamp()", f"(clock_timestamp() + '{days} days')"))
-            yield
-            for definition in definitions:
-                await admin.execute(definition)
-
-    return shift
 
 
 def refuse_writes(site: Installation) -> None:
@@ -41,13 +18,13 @@ def refuse_writes(site: Installation) -> None:
 
 @each_error
 async def test_pass_that_fails_after_a_success_is_failing(
-    site: Installation, wrong_clock: WrongClock, earlier_error: int, later_error: int
+    site: Installation, private_dsns: dict[str, str], earlier_error: int, later_error: int
 ) -> None:
-    async with wrong_clock(earlier_error):
+    async with wrong_clock(private_dsns, earlier_error):
         await site.sync()
     (site.cli.folder / "data").rename(site.cli.folder / "away")
 
-    async with wrong_clock(later_error):
+    async with wrong_clock(private_dsns, later_error):
         status = await site.sync()
 
     assert status.state == "failing"
@@ -55,15 +32,15 @@ async def test_pass_that_fails_after_a_success_is_failing(
 
 @each_error
 async def test_run_that_fails_after_an_idle_pass_is_failing(
-    site: Installation, wrong_clock: WrongClock, earlier_error: int, later_error: int
+    site: Installation, private_dsns: dict[str, str], earlier_error: int, later_error: int
 ) -> None:
-    async with wrong_clock(earlier_error):
+    async with wrong_clock(private_dsns, earlier_error):
         await site.sync()
         await site.sync()
     site.write(description="new")
     refuse_writes(site)
 
-    async with wrong_clock(later_error):
+    async with wrong_clock(private_dsns, later_error):
         status = await site.sync()
 
     run = await site.app.get_run(str(status.last_run))
@@ -75,15 +52,15 @@ async def test_run_that_fails_after_an_idle_pass_is_failing(
 
 @each_error
 async def test_success_after_failures_is_in_sync(
-    site: Installation, wrong_clock: WrongClock, earlier_error: int, later_error: int
+    site: Installation, private_dsns: dict[str, str], earlier_error: int, later_error: int
 ) -> None:
     refuse_writes(site)
-    async with wrong_clock(earlier_error):
+    async with wrong_clock(private_dsns, earlier_error):
         await site.sync()
     site.cli.sandbox.faults.clear()
     data = site.cli.folder / "data"
     moved = data.rename(site.cli.folder / "away")
-    async with wrong_clock(later_error):
+    async with wrong_clock(private_dsns, later_error):
         await site.sync()
         moved.rename(data)
         status = await site.sync()
@@ -95,14 +72,14 @@ async def test_success_after_failures_is_in_sync(
 
 @each_error
 async def test_partial_revert_after_a_success_needs_a_sync(
-    site: Installation, wrong_clock: WrongClock, earlier_error: int, later_error: int
+    site: Installation, private_dsns: dict[str, str], earlier_error: int, later_error: int
 ) -> None:
-    async with wrong_clock(earlier_error):
+    async with wrong_clock(private_dsns, earlier_error):
         await site.sync()
         site.write(description="new")
         run_id = (await site.sync()).last_run
 
-    async with wrong_clock(later_error):
+    async with wrong_clock(private_dsns, later_error):
         plan = await site.app.revert(run_id, only=["a"])
         revert = await site.app.apply(plan.run, expected_checksum=None)
 
@@ -110,11 +87,11 @@ async def test_partial_revert_after_a_success_needs_a_sync(
     assert (await site.app.get_run(run_id)).reverted_by == [revert.run_id]
 
 
-async def test_runs_are_listed_and_paged_in_the_order_of_the_log(site: Installation, wrong_clock: WrongClock) -> None:
+async def test_runs_are_listed_and_paged_in_log_order(site: Installation, private_dsns: dict[str, str]) -> None:
     run_ids = []
     for number, error in enumerate([0, 30, 30, 10, 0, -30, 0]):
         site.write(description=f"text {number}")
-        async with wrong_clock(error):
+        async with wrong_clock(private_dsns, error):
             run_ids.append((await site.sync()).last_change_run)
     ledger = await site.context.get_ledger()
 

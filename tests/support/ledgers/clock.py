@@ -1,11 +1,14 @@
-"""Letting days pass for a grace period. PostgreSQL's clock cannot be set, so the times that it gives are shifted."""
+"""Letting days pass, or the clock go wrong. PostgreSQL's clock cannot be set, so its times are shifted."""
 
+from collections.abc import AsyncIterator, Mapping
+from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
 from ledger.store.ledger import Ledger
 from ledger.store.ownership import OwnershipQueries, Release
+from tests.support.ledgers.store import connection_to
 
 
 class LedgerClock:
@@ -30,3 +33,16 @@ class LedgerClock:
 
     def _shift(self, time: datetime) -> datetime:
         return time + timedelta(days=sum(days for jumped_at, days in self.jumps if jumped_at <= time))
+
+
+@asynccontextmanager
+async def wrong_clock(dsns: Mapping[str, str], days: int) -> AsyncIterator[None]:
+    """Stamp the events and passes of the block wrong by a number of days."""
+    async with connection_to(dsns["admin"]) as admin:
+        read = "select pg_get_functiondef($1::text::regproc)"
+        definitions = [await admin.fetchval(read, f"ledger.{name}") for name in ("insert_events", "record_pass")]
+        for definition in definitions:
+            await admin.execute(definition.replace("clock_timestamp()", f"(clock_timestamp() + '{days} days')"))
+        yield
+        for definition in definitions:
+            await admin.execute(definition)
