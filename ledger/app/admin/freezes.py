@@ -8,11 +8,11 @@ from contextlib import suppress
 
 from pydantic import Field
 
+from consumers.writer.next_pass import request_passes
 from ledger.app.context import Context
 from ledger.app.destinations import Target, select_url
 from ledger.app.lookup import select_bindings_in_use
 from ledger.app.runs.decisions import validate_decision_reason
-from ledger.app.runs.next_pass import request_passes
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import UsageError
 from ledger.core.models import View

@@ -4,11 +4,11 @@ from collections.abc import Callable
 
 from pydantic import BaseModel, ConfigDict, ValidationError
 
+from consumers.writer.next_pass import request_passes
 from ledger.app.context import Context
 from ledger.app.lookup import select_binding
 from ledger.app.policy import predict_policy
 from ledger.app.runs.endings import try_noticing_endings
-from ledger.app.runs.next_pass import request_passes
 from ledger.app.runs.submit import validate_reason
 from ledger.core.errors import ConflictError, UnavailableError, UsageError
 from ledger.core.principal import Principal

@@ -20,11 +20,11 @@ from uuid import UUID
 from pydantic import BaseModel, Field
 from pydantic.json_schema import SkipJsonSchema
 
+from consumers.writer.next_pass import request_pass_after_run
 from consumers.writer.server import require_single_binding
 from ledger.app.context import Context
 from ledger.app.destinations import Target, get_default_address, resolve_run_destination
 from ledger.app.lookup import find_run_bindings, find_run_directory, parse_run_id, parse_url_option
-from ledger.app.runs.next_pass import request_pass_after_run
 from ledger.app.servers import check_new_address
 from ledger.app.settings import DestinationSettings
 from ledger.app.tokens import TOKEN_PATTERN

@@ -31,3 +31,17 @@ async def request_pass_after_run(ledger: Ledger, binding_id: int, run_id: str) -
     run = await ledger.runs.get(binding_id, run_id)
     if run is not None:
         await request_passes(ledger, binding_id, [run.source])
+
+
+async def request_passes_about_edits(ledger: Ledger, binding_id: int, source: str) -> None:
+    """Let the other sources withdraw their questions about the edits that were just kept or overwritten for one."""
+    try:
+        pending = await ledger.approvals.list_pending(binding_id)
+        rivals = await ledger.proposals.list_rivals(binding_id, source)
+    except ApplyLedgerError as exc:  # As in ``request_passes``.
+        _log.debug("pass not triggered", binding_id=binding_id, error=exc.code)
+        return
+    sources = {approval.request.source for approval in pending if "manual_edit" in approval.causes}
+    sources.update(proposal.source for proposal in rivals)
+    if others := sources - {source}:
+        await request_passes(ledger, binding_id, others)
