@@ -10,11 +10,14 @@ her run in ``overridden_keeps``. The planner and the writer both use this module
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 
-from ledger.lifecycle.held_changes import HeldChange
+from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.held_changes import HeldChange, list_held_changes
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import Change
 from ledger.plan.coverage import DELETION, CoverageLine
 from ledger.plan.ids import TargetId
+from ledger.plan.read import PlanArtifact
+from ledger.plan.split import find_dependents
 
 
 class KeptWrites:
@@ -44,6 +47,17 @@ class KeptWrites:
                 if run_id not in change.line.overridden_keeps:
                     unaware[change.target] = run_id
         return unaware
+
+
+def list_writes_stopped_by_keeps(
+    approval: Approval, artifact: PlanArtifact, keeps: Iterable[HeldChange]
+) -> list[HeldChange]:
+    """Return the creates and updates of a request that would undo a kept edit, or depend on one that would."""
+    changes = artifact.content.changes
+    unaware = KeptWrites(keeps).find_unaware(changes)
+    stopped = unaware.keys() | find_dependents(changes, unaware).keys()
+    held_changes = list_held_changes(approval, artifact)
+    return [held for held in held_changes if held.target in stopped and held.change.action != "delete"]
 
 
 def _iter_effects(line: CoverageLine) -> Iterator[Hashable]:

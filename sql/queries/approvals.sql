@@ -34,6 +34,17 @@ select array(
                                   where i.binding_id = $1 and i.run_id = r.run_id and i.kind = 'commit') = any($2))
     order by r.position);
 
+-- name: runs_narrowed_after_approval
+-- The runs of source $2 that were approved, and then lost some of their changes after position $3.
+select array(
+    select n.run_id from ledger.event n
+    where n.binding_id = $1 and n.kind = 'plan.narrowed' and n.position > $3
+      and exists (select from ledger.event a
+                  where a.binding_id = $1 and a.run_id = n.run_id and a.kind = 'plan.approved')
+      and (select i.source from ledger.inbox i
+           where i.binding_id = $1 and i.run_id = n.run_id and i.kind = 'commit') = $2
+    order by n.position);
+
 -- name: approval_events
 -- The events that determine the approvals of the runs $2, run by run.
 select b.url, b.branch, e.position, e.event_id, e.kind, e.schema_version, e.run_id, e.operation_id, e.ordinal,

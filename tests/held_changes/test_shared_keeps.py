@@ -124,6 +124,21 @@ async def test_request_that_is_confirmed_after_the_keep_leaves_out_only_that_wri
     assert all(report.is_intact for report in (await verify(both.app._context)).reports)
 
 
+async def test_change_that_was_left_out_with_a_kept_edit_is_applied_under_its_ticket(both: Sheets) -> None:
+    both.edit("sw4", serial="typed")
+    first = await both.sync()
+    both.replace("4,sw4,,", "4,sw4,new,")
+    second = get_request(await both.app.sync(both.write("assets"), reason="CHG-2"))
+    await both.reject(first)
+    await both.app.approve(second, reason="Checked.")
+    await both.app.wait(second)
+
+    follow_up = await both.sync(name="assets")
+
+    assert both.read()[both.find("sw4")]["note"] == "new"
+    assert follow_up.run.reason == f"from run {second}: CHG-2"
+
+
 async def test_writer_spares_an_edit_that_was_kept_after_the_confirmation(both: Sheets) -> None:
     both.edit("sw4", serial="typed")
     first = await both.sync()
