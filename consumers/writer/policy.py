@@ -21,9 +21,9 @@ from consumers.writer.settings import POLICY_SETTINGS, WriterSettings
 from ledger.core.binding import DestinationBinding
 from ledger.core.schema import DestinationSchema
 from ledger.database.log import BindingRow
-from ledger.events.bodies.policy import ApprovalRules, PolicyChanged, Precedence
-from ledger.lifecycle.approval_rules import validate_approval_kinds
+from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.lifecycle.policy_comparison import inherit_policy
+from ledger.lifecycle.rule_names import list_rule_names, resolve_reach, validate_rule_names
 from ledger.ownership.precedence import resolve_precedence
 from ledger.plan.kinds import collect_kinds
 from ledger.plan.read import PlanArtifact
@@ -35,7 +35,7 @@ _log = structlog.get_logger(__name__)
 
 def needs_schema(settings: WriterSettings) -> bool:
     """Return whether the settings name kinds or fields, which only the destination's schema can resolve."""
-    if isinstance(settings.require_approval, ApprovalRules) and settings.require_approval.kinds:
+    if list_rule_names(settings.require_approval):
         return True
     return settings.precedence is not None and settings.precedence.needs_schema
 
@@ -81,7 +81,7 @@ async def record_policy(
         ConfigurationError: The settings, or the recorded approval rules, do not match the schema.
     """
     settings, lease = keeper.settings, keeper.lease
-    validate_approval_kinds(settings.require_approval, schema)
+    validate_rule_names(settings.require_approval, schema)
     # None keeps the recorded value. An empty precedence is a value, and replaces it.
     declared = {name: value for name, value in settings if name in POLICY_SETTINGS and value is not None}
     if settings.precedence is not None:
@@ -103,7 +103,9 @@ async def record_policy(
             settings=", ".join(ignored),
         )
     if not is_worker_start:  # A recorded rule would silently stop matching once its kind is renamed.
-        validate_approval_kinds(policy.require_approval, schema)
+        validate_rule_names(policy.require_approval, schema)
+    if schema.kinds:  # A starting worker may not have read the schema. Its first run then brings this up to date.
+        policy = policy.model_copy(update={"reach": resolve_reach(policy.require_approval, schema)})
     if policy != recorded:
         await keeper.record(policy, key=position)
         if recorded.precedence.source_names and not policy.precedence.source_names:

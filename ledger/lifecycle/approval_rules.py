@@ -12,20 +12,22 @@ The limit ``max_deletes`` applies even with ``require_approval = "never"``. With
 delete 100 switches without approval. A second limit, 50 times higher, also counts dependent objects such as the ports
 of those switches. In this example, the plan may remove 5,000 objects in total.
 
+The rules on fields count more than one plan, and are in ``field_rules``.
+
 This module also finds writes to branch-agnostic data, which Infrahub shares between all branches. Such a write cannot
 be reviewed in a Proposed Change. If Proposed Changes are required, a person must approve the write instead.
 """
 
-from collections.abc import Iterable, Iterator, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 
-from ledger.core.errors import ConfigurationError, RefusalError
+from ledger.core.errors import RefusalError
 from ledger.core.schema import DestinationSchema
-from ledger.core.text import format_count, with_close_match
-from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, DeleteExemption
+from ledger.core.text import format_count
+from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, DeleteExemption, Reach
+from ledger.lifecycle.rule_names import get_reach
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
-from ledger.plan.model import PlannedOperation
 
 CASCADE_FACTOR = 50
 """The ratio of removable objects, cascades included, to ``max_deletes``. It allows for a switch with its ports."""
@@ -33,7 +35,7 @@ CASCADE_FACTOR = 50
 
 def match_approval_rules(
     changes: Sequence[Change],
-    schema: DestinationSchema | None,
+    reach: Reach,
     required: ApprovalPolicy,
     max_deletes: int | None,
     *,
@@ -46,7 +48,7 @@ def match_approval_rules(
 
     Args:
         changes: All changes of the plan.
-        schema: The destination's schema. Without it, ``kinds`` matches neither generics nor the far ends of links.
+        reach: What the names under ``kinds`` stand for.
         required: The destination's ``require_approval``.
         max_deletes: The destination's limit on deletes, or None if the limit is not known.
         postponed: The changes that the planner leaves to a later plan. They count towards ``more_than``, so that no
@@ -58,7 +60,7 @@ def match_approval_rules(
     if required == "always" and writes_or_forces(changes):
         matches["every change requires approval"] = {change.target for change in changes}
     if isinstance(required, ApprovalRules):
-        matches.update(_match_rules(changes, schema, required, postponed))
+        matches.update(_match_rules(changes, reach, required, postponed))
     holds = {Hold(cause="approval_rule", reason=reason): targets for reason, targets in matches.items()}
 
     deletes = {change.target for change in changes if change.cascade}
@@ -105,7 +107,7 @@ def is_exempt_delete(change: Change, exempt_kinds: Set[str]) -> bool:
 
 
 def _match_rules(
-    changes: Sequence[Change], schema: DestinationSchema | None, rules: ApprovalRules, postponed: Sequence[Change]
+    changes: Sequence[Change], reach: Reach, rules: ApprovalRules, postponed: Sequence[Change]
 ) -> Iterator[tuple[str, set[TargetId]]]:
     exempt_kinds = get_exempt_kinds(rules)
     deletes = [change for change in changes if change.cascade and not is_exempt_delete(change, exempt_kinds)]
@@ -126,12 +128,12 @@ def _match_rules(
             yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", all_targets
 
     if rules.kinds:
-        guarded: set[str] = set()
+        guarded: dict[str, list[str]] = {}  # The far ends of each kind.
         for name in rules.kinds:
-            guarded.update(schema.concrete_kinds(name) if schema else [name])
+            guarded |= get_reach(reach, name)
         changed, targets = set(), set()
         for change in changes:
-            kinds = guarded & _collect_changed_kinds(change, schema)
+            kinds = set(_iter_changed_kinds(change, guarded))
             if kinds:
                 changed.update(kinds)
                 targets.add(change.target)
@@ -145,37 +147,15 @@ def _count_objects(changes: Sequence[Change]) -> int:
     return len(written | removed)
 
 
-def _collect_changed_kinds(change: Change, schema: DestinationSchema | None) -> set[str]:
-    kinds = set()
+def _iter_changed_kinds(change: Change, guarded: Mapping[str, Sequence[str]]) -> Iterator[str]:
+    """Yield the guarded kinds that change. Writing the devices of a rack changes the rack of each device."""
     for operation in change.operations:
-        kinds.update(operation.affected_kinds)
-        if schema is not None:
-            kinds.update(_iter_relinked_kinds(operation, schema))
-    return kinds
-
-
-def _iter_relinked_kinds(operation: PlannedOperation, schema: DestinationSchema) -> Iterator[str]:
-    """Yield the kinds that change at the far end: writing the devices of a rack changes the rack of each device."""
-    for reference in operation.relationships or ():
-        if operation.action == "create" and not reference.peers:
-            continue
-        relationship = schema.kinds[operation.kind].relationships[reference.field]
-        for kind in schema.concrete_kinds(relationship.peer):
-            reverse = schema.find_reverse(relationship, kind)
-            if reverse is not None and reverse.cardinality == "one":
-                yield kind
-
-
-def validate_approval_kinds(required: ApprovalPolicy | None, schema: DestinationSchema) -> None:
-    """Raise ``ConfigurationError`` if a rule names a kind that the schema lacks, and so could never match."""
-    kinds = required.kinds if isinstance(required, ApprovalRules) else ()
-    unknown = [with_close_match(kind, schema.kinds) for kind in kinds if kind not in schema.kinds]
-    if unknown:
-        raise ConfigurationError(
-            f"The destination's require_approval setting names a kind that is not in the Infrahub "
-            f"schema: {', '.join(unknown)}.",
-            next_action="correct or remove the entry in apply-ledger.toml, and restart the worker",
-        )
+        yield from guarded.keys() & operation.affected_kinds
+        for reference in operation.relationships or ():
+            if operation.action == "create" and not reference.peers:
+                continue
+            written_end = f"{operation.kind}.{reference.field}"
+            yield from (kind for kind, far_ends in guarded.items() if written_end in far_ends)
 
 
 def writes_or_forces(changes: Sequence[Change]) -> bool:

@@ -93,6 +93,9 @@ def _covers_approvals(rules: ApprovalPolicy, required: ApprovalPolicy) -> bool:
         return False
     if required.more_than is not None and (rules.more_than is None or rules.more_than > required.more_than):
         return False
+    for name, rule in required.fields.items():
+        if name not in rules.fields or rules.fields[name].more_than > rule.more_than:
+            return False
     return set(required.kinds) <= set(rules.kinds)
 
 

@@ -96,3 +96,18 @@ select ledger.decide_plan(:binding_id, :run_id, :kind, :checksum, :reason, :toke
 -- name: narrow_request
 -- action: record the rest of the request
 select ledger.narrow_request(:binding_id, :run_id, :commit, :request);
+
+-- name: recent_unapproved
+-- The `unapproved` of each start in binding $1 since the last start that is older than $2. Both searches use the index
+-- event_by_kind, and read only the starts of that period. Going by position ends the effect of a clock that was ahead.
+with start (kind) as (values ('run.started'), ('run.resumed'), ('delivery.started')),
+cutoff as (
+    select coalesce(max(old.position), 0) as position from start, lateral (
+        select position from ledger.event
+        where binding_id = $1 and kind = start.kind and recorded_at <= clock_timestamp() - $2::interval
+        order by position desc limit 1) old)
+select recent.unapproved from start, cutoff, lateral (
+    select body::json ->> 'unapproved' as unapproved from ledger.event
+    where binding_id = $1 and kind = start.kind and position > cutoff.position
+    offset 0) recent  -- As a join, this would read every event of the period.
+where recent.unapproved is not null;

@@ -62,7 +62,8 @@ def test_exemption_weakens_the_rule_of_a_pruning_schedule() -> None:
 
 
 def test_every_control_of_a_policy_is_compared() -> None:
-    assert {name for name, _, _ in WEAK_AND_STRICT} == PolicyChanged.model_fields.keys() - {"precedence", "set_by"}
+    controls = PolicyChanged.model_fields.keys() - {"precedence", "set_by", "reach"}
+    assert {name for name, _, _ in WEAK_AND_STRICT} == controls
 
 
 def test_rules_for_other_sources_do_not_count() -> None:

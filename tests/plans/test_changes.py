@@ -62,7 +62,7 @@ def test_hand_made_plan_hides_nothing_from_approval_rules() -> None:
     content = join_records(operations, claims=claims)
 
     rules = ApprovalRules(deletes=True, forced_conflicts=True, more_than=1)
-    reasons = [hold.reason for hold in match_approval_rules(content.changes, None, rules, None)]
+    reasons = [hold.reason for hold in match_approval_rules(content.changes, {}, rules, None)]
     assert reasons == ["it deletes 1 object", "it forces 1 conflict", "it changes 2 objects, more than 1"]
     assert build_records(content) == (operations, [], claims)
 

@@ -37,8 +37,8 @@ from ledger.infrahub.branches import Branch
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Watch
-from ledger.lifecycle.approval_rules import validate_approval_kinds
 from ledger.lifecycle.retries import RetryPolicy
+from ledger.lifecycle.rule_names import validate_rule_names
 from ledger.plan.files import write_durably
 from producers.config.model import LoadedConfiguration
 from producers.documents.parser import parse_document
@@ -92,7 +92,7 @@ async def plan_source(
         require_writable(branch)
         if source.destination.require_approval != "never":
             # A writer with this mistake would leave the run queued, and a scheduled sync would not report it.
-            validate_approval_kinds(source.destination.require_approval, await reader.schema())
+            validate_rule_names(source.destination.require_approval, await reader.schema())
         state = await read_ledger_state(context, source, reader, apply_here=apply_here)
         if not apply_here:  # A pass has waited for the queued runs.
             await _warn_about_queued_runs(context, source)

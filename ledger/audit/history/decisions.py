@@ -174,12 +174,13 @@ def _iter_write_subjects(held: HeldChange) -> Iterator[_Subject]:
 
     node_id = operation.destination_id or (line.recreates if line else None)
     item = _Object(node_id, operation.kind, operation.identity)
-    action: NoteAction = "kept" if held.keeps_edit else "rejected"
-    fields = held.kept_fields if held.keeps_edit else held.decided_fields
-    if line is None or not fields:  # It is a create, or its plan has no coverage report.
-        yield _Subject(item, action, operation.action, edit_author=line.edit_authors.get(DELETION) if line else None)
+    actions: dict[str, NoteAction] = dict.fromkeys(held.decided_fields, "rejected")  # By field.
+    actions.update(dict.fromkeys(held.kept_fields, "kept"))
+    if line is None or not actions:  # It is a create, or its plan has no coverage report.
+        edit_author = line.edit_authors.get(DELETION) if line else None
+        yield _Subject(item, "kept" if held.keeps_edit else "rejected", operation.action, edit_author=edit_author)
         return
-    for field in fields:
+    for field, action in actions.items():
         difference = line.differences[field]
         kept_value, rejected_value = mask_value(field, difference.observed), mask_value(field, difference.desired)
         yield _Subject(item, action, "update", field, kept_value, rejected_value, line.edit_authors.get(field))

@@ -13,6 +13,7 @@ from typing import NamedTuple
 from pydantic import ValidationError
 
 from ledger.audit.integrity.additions import parse_known_keys
+from ledger.audit.integrity.allowances import StartCount
 from ledger.audit.integrity.records import is_canonical
 from ledger.audit.integrity.results import Check, VerifyReport
 from ledger.core.text import sanitize_message
@@ -24,9 +25,13 @@ from ledger.events.commit import PlanCommit
 from ledger.events.envelope import SCHEMA_VERSION, StoredEvent
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.lifecycle.approvals import APPROVAL_KINDS, Approval, fold_approval
+from ledger.lifecycle.field_changes import FieldChanges, OldValues, find_field_changes, get_field_rules
+from ledger.lifecycle.field_rules import Usage, list_marks, match_field_rules
 from ledger.lifecycle.proposals import must_be_proposed
+from ledger.lifecycle.rule_names import collect_reached_kinds
 from ledger.plan.changes import join_records
 from ledger.plan.claims import ClaimChange
+from ledger.plan.coverage import read_observed_values
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.holds import Hold
 from ledger.plan.ids import OperationId
@@ -104,20 +109,33 @@ class PlanFiles(NamedTuple):
 
 @dataclass(slots=True)
 class RunEvents:
-    """The events of a run. ``policies`` has the recorded policy at each start or resumption, by position."""
+    """The events of a run.
+
+    Attributes:
+        policies: The recorded policy at each start or resumption, by position.
+        counts: What those events have counted towards the rules on fields, if anything.
+    """
 
     id: str
     commit: PlanCommit | None = None
     events: list[StoredEvent] = field(default_factory=list)
     policies: dict[int, PolicyChanged] = field(default_factory=dict)
+    counts: dict[int, StartCount] = field(default_factory=dict)
 
 
 class CheckedPlan(NamedTuple):
-    """What the checks of a run need from its plan: the operations without their values, and the claims that force."""
+    """What the checks of a run need from its plan.
+
+    Attributes:
+        operations: They lack their values, unless an approval rule names their kind or field.
+        claims: Those that force.
+        old_values: What the updates replace, if a rule on a field applies. None if the plan does not say.
+    """
 
     operations: list[PlannedOperation]
     claims: list[ClaimChange]
     holds: Sequence[Hold]
+    old_values: OldValues | None = None
 
 
 def parse_valid_body(event: StoredEvent) -> Body | None:
@@ -187,11 +205,14 @@ def _parse_plan(run: RunEvents, files: PlanFiles, report: VerifyReport) -> Check
     manifest, has_unknown_keys = parse_known_keys(PlanManifest, files.manifest)
     plan = CheckedPlan(operations=[], claims=[], holds=manifest.holds or ())
     linked_events = _group_linked_events(run)
+    reached_kinds = {kind for policy in run.policies.values() for kind in collect_reached_kinds(policy.reach)}
     for line in files.operations:
         operation, is_extended = parse_known_keys(PlannedOperation, line)
         has_unknown_keys |= is_extended
         _check_peer_ids(run, operation, linked_events.get(operation.operation_id, ()), report)
-        plan.operations.append(operation.model_copy(update=_WITHOUT_VALUES))
+        if operation.kind not in reached_kinds:
+            operation = operation.model_copy(update=_WITHOUT_VALUES)
+        plan.operations.append(operation)
     for line in files.claims:
         claim, is_extended = parse_known_keys(ClaimChange, line)
         has_unknown_keys |= is_extended
@@ -199,7 +220,19 @@ def _parse_plan(run: RunEvents, files: PlanFiles, report: VerifyReport) -> Check
             plan.claims.append(claim)
     if has_unknown_keys:
         report.add_unknown(Check.PLANS, run.events[0].position, f"The plan of run {run.id} has an unknown key.")
+    if any(get_field_rules(policy.require_approval) for policy in run.policies.values()):
+        return plan._replace(old_values=_read_old_values(manifest, plan.operations, files))
     return plan
+
+
+def _read_old_values(
+    manifest: PlanManifest, operations: Sequence[PlannedOperation], files: PlanFiles
+) -> OldValues | None:
+    if not any(operation.action == "update" for operation in operations):
+        return {}
+    if manifest.coverage is None or not manifest.partial_updates:
+        return None
+    return read_observed_values(files.coverage)
 
 
 def check_outcomes(run: RunEvents, operations: Sequence[PlannedOperation], report: VerifyReport) -> None:
@@ -301,8 +334,11 @@ def check_approvals(run: RunEvents, commit: PlanCommit, plan: CheckedPlan, repor
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
-        # The destination's schema is not in the log, so a rule on a generic kind cannot be evaluated here.
-        matched = match_approval_rules(changes, None, policy.get_approval_policy(commit.source), policy.max_deletes)
+        required = policy.get_approval_policy(commit.source)
+        matched = match_approval_rules(changes, policy.reach, required, policy.max_deletes)
+        changed = find_field_changes(changes, plan.old_values, required, policy.reach)
+        count = run.counts.get(position, StartCount(listed={}, earlier={}))
+        matched |= match_field_rules(changed, required, None if plan.old_values is None else Usage(count.earlier))
         rule_reasons = [hold.reason for hold in [*matched, *plan.holds] if hold.cause == "approval_rule"]
         if approval is None:
             # Any hold needs a decision, but only a rule needs an approver.
@@ -310,9 +346,19 @@ def check_approvals(run: RunEvents, commit: PlanCommit, plan: CheckedPlan, repor
             problem = f"none was requested, although {' and '.join(reasons)}" if reasons else None
         else:
             problem = _find_approval_problem(approval, commit, needs_approver=bool(rule_reasons))
+        if problem is None and (approval is None or approval.approver is None):
+            problem = _find_counting_problem(changed, count)
         if problem is None:
             continue
         report.add_problem(Check.APPROVALS, position, f"Run {run.id} started without a valid approval: {problem}.")
+
+
+def _find_counting_problem(changed: FieldChanges, count: StartCount) -> str | None:
+    """Return a problem if a start hides some of its objects from the later runs of its hour."""
+    for rule, marks in list_marks(changed).items():
+        if not set(marks).issubset(count.listed.get(rule, ())):
+            return f"its changes of {rule} were not counted"
+    return None
 
 
 def check_direct_writes(run: RunEvents, plan: CheckedPlan, report: VerifyReport) -> None:

@@ -16,6 +16,7 @@ from functools import partial
 
 from ledger.audit.integrity import Progress
 from ledger.audit.integrity.additions import drop_additions, is_unreadable_version
+from ledger.audit.integrity.allowances import RecentStarts
 from ledger.audit.integrity.checkpoint import find_claimed_signers, find_signers
 from ledger.audit.integrity.keys import PublicKey
 from ledger.audit.integrity.records import is_canonical
@@ -39,7 +40,7 @@ from ledger.events.bodies.base import Body
 from ledger.events.bodies.branches import BranchClosed, BranchOpened
 from ledger.events.bodies.destination import Checkpoint, DestinationFrozen, LossAccepted
 from ledger.events.bodies.policy import PolicyChanged, Precedence
-from ledger.events.bodies.runs import PlanCommitted
+from ledger.events.bodies.runs import PlanCommitted, StartBody
 from ledger.events.catalog import OUTCOME_KINDS, START_KINDS, EventKind, parse_kind
 from ledger.events.chain import ChainVerifier
 from ledger.events.commit import PlanCommit
@@ -207,6 +208,7 @@ class _LogVerifier:
         self._freeze: DestinationFrozen | None = None
         self._policy = PolicyChanged(precedence=Precedence())
         self._open_runs: dict[str, RunEvents] = {}
+        self._recent_starts = RecentStarts()
 
     async def check_log(self, events: AsyncIterator[StoredEvent], progress: Progress | None) -> None:
         try:
@@ -290,6 +292,8 @@ class _LogVerifier:
         previous_time = self.report.head_recorded_at
         if previous_time is not None and event.recorded_at < previous_time:
             self.report.clock_steps.append(event.position)
+            self._recent_starts = RecentStarts()  # The writer may have counted fewer than their times suggest.
+        self._recent_starts.advance(event.recorded_at)
         self.report.head_recorded_at = event.recorded_at
 
     def _index_event(self, event: StoredEvent) -> None:
@@ -382,6 +386,8 @@ class _LogVerifier:
             run.commit = body.commit
         elif event.kind in START_KINDS:
             run.policies[event.position] = self._policy
+            if isinstance(body, StartBody) and body.unapproved:
+                run.counts[event.position] = self._recent_starts.add(event.recorded_at, body.unapproved)
             if event.kind == EventKind.DELIVERY_STARTED and run.commit is not None:
                 self._deliveries.add((run_id, run.commit.plan_checksum))
         elif event.kind == EventKind.RUN_APPLIED:

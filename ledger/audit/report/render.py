@@ -496,7 +496,7 @@ async def _add_policy(ledger: Ledger, selection: Selection, summary: Summary) ->
 
 
 def _describe_policy(policy: PolicyChanged) -> dict[str, str]:
-    return {name: _describe_setting(value) for name, value in policy if name != "set_by"}
+    return {name: _describe_setting(value) for name, value in policy if name not in ("set_by", "reach")}
 
 
 def _get_settings_key(policy_field: str) -> str:
@@ -534,6 +534,9 @@ def _describe_approval_rules(rules: ApprovalRules) -> str:
         clauses.append(f"changes of more than {format_count(rules.more_than, 'object')}")
     if rules.kinds:
         clauses.append(f"changes of {', '.join(rules.kinds)}")
+    for name, rule in rules.fields.items():
+        limit = f" on more than {format_count(rule.more_than, 'object')} in an hour" if rule.more_than else ""
+        clauses.append(f"changes of {name}{limit}")
     return "; ".join(clauses)
 
 

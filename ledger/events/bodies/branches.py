@@ -5,10 +5,9 @@ from typing import Literal
 from pydantic import Field
 
 from ledger.core.errors import Remedy
-from ledger.core.principal import ProofFields
 from ledger.events.bodies.approvals import ApprovalRequested
 from ledger.events.bodies.base import Body, Detailed
-from ledger.events.bodies.runs import Freshness
+from ledger.events.bodies.runs import Freshness, StartBody
 from ledger.events.commit import Policy
 
 
@@ -49,7 +48,7 @@ class BranchClosed(Body):
     proposal_id: str | None = None
 
 
-class DeliveryStarted(Body, ProofFields):
+class DeliveryStarted(StartBody):
     """A run passed admission on the default branch, and is about to start or resume on a branch of its own.
 
     Attributes:

@@ -76,6 +76,43 @@ DeleteRule = Annotated[
 """The ``deletes`` rule. Both ``True`` and a table of exempt kinds turn the rule on."""
 
 
+class FieldRule(BaseModel):
+    """The number of objects on which a field may change without an approver in any hour. ``true`` stands for 0."""
+
+    model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
+
+    more_than: int = Field(ge=0)
+
+
+_MAX_ALLOWANCE = 10_000
+"""The limit on the sum of the rules on fields. The event that starts a run has to list that many objects."""
+
+Reach = dict[str, dict[str, list[str]]]
+"""The kinds that each name in a rule stands for, each with the far ends (``Kind.field``) that can change it."""
+
+
+def _join_field_names(fields: dict[str, Any]) -> dict[str, Any]:
+    joined = {}
+    for name, value in fields.items():
+        is_kind_table = "." not in name and isinstance(value, dict) and value and "more_than" not in value
+        if is_kind_table:
+            joined.update({f"{name}.{field}": rule for field, rule in value.items()})
+        else:
+            joined[name] = value
+    return joined
+
+
+def _expand_field_rule(name: str, rule: Any) -> Any:
+    kind, _, field = name.partition(".")
+    if not kind or not field:
+        raise ValueError(f"write {name} as Kind.field, such as DcimInterface.enabled")
+    if rule is True:
+        return {"more_than": 0}
+    if not isinstance(rule, dict | FieldRule):
+        raise ValueError(f"set {name} to true, or to a table such as {{ more_than = 5 }}")
+    return rule
+
+
 class ApprovalRules(BaseModel):
     """The rules that decide which plans need approval. One matching rule is enough.
 
@@ -84,6 +121,7 @@ class ApprovalRules(BaseModel):
         forced_conflicts: Plans that take a field from its owner with ``--force-conflicts``, or after ``resolve``.
         more_than: Plans that change more objects than this, cascades included.
         kinds: Plans that change an object of these kinds. A generic stands for all of its kinds.
+        fields: Plans that change one of these fields, given as ``Kind.field``, on too many existing objects.
     """
 
     model_config = ConfigDict(extra="forbid", strict=True, frozen=True)
@@ -92,11 +130,22 @@ class ApprovalRules(BaseModel):
     forced_conflicts: bool = False
     more_than: int | None = Field(default=None, ge=0, lt=2**31)
     kinds: list[str] = Field(default_factory=list)
+    fields: dict[str, FieldRule] = Field(default_factory=dict, exclude_if=lambda value: not value)
+
+    @field_validator("fields", mode="before")
+    @classmethod
+    def _expand_short_forms(cls, fields: Any) -> Any:
+        """Accept ``true``, and an unquoted ``Kind.field``, which TOML reads as a nested table."""
+        if not isinstance(fields, dict):
+            return fields
+        return {name: _expand_field_rule(name, rule) for name, rule in _join_field_names(fields).items()}
 
     @model_validator(mode="after")
     def _require_rule(self) -> Self:
-        if not (self.deletes or self.forced_conflicts or self.kinds) and self.more_than is None:
+        if not (self.deletes or self.forced_conflicts or self.kinds or self.fields) and self.more_than is None:
             raise ValueError('set at least one rule, or use "never"')
+        if sum(rule.more_than for rule in self.fields.values()) > _MAX_ALLOWANCE:
+            raise ValueError(f"the numbers under fields may add up to {_MAX_ALLOWANCE:,} at most")
         return self
 
 
@@ -123,6 +172,7 @@ class PolicyChanged(Body):
         require_authentication: Only commands and decisions with a proven name are accepted.
         set_by: `worker` if a worker has declared the policy, or `default_branch` for a branch's copy of such a policy.
             In both cases, the policy can change only when a worker starts. If unset, any writer can change the policy.
+        reach: What the kinds and fields in `require_approval` stand for in Infrahub's present schema.
     """
 
     precedence: Precedence
@@ -137,6 +187,7 @@ class PolicyChanged(Body):
     require_scope: bool = Field(default=False, exclude_if=lambda value: not value)
     require_authentication: bool = Field(default=False, exclude_if=lambda value: not value)
     set_by: Literal["worker", "default_branch"] | None = Field(default=None, exclude_if=lambda value: not value)
+    reach: Reach = Field(default_factory=dict, exclude_if=lambda value: not value)
 
     def list_differences(self, settings: Mapping[str, Any]) -> list[str]:
         """Return the names of the ``settings`` whose values differ from this policy."""

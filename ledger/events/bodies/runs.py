@@ -2,7 +2,7 @@
 
 from typing import Literal
 
-from pydantic import BaseModel, ConfigDict
+from pydantic import BaseModel, ConfigDict, Field
 
 from ledger.core.errors import Finding
 from ledger.core.principal import ProofFields
@@ -44,7 +44,18 @@ class PlanRefused(Detailed, ProofFields):
     freshness: Freshness | None = None
 
 
-class RunStarted(Body, ProofFields):
+class StartBody(Body, ProofFields):
+    """The base of the events that start, resume or deliver a run.
+
+    Attributes:
+        unapproved: For each approval rule on a field, a hash of each object on which the run changes that field without
+            an approver.
+    """
+
+    unapproved: dict[str, list[str]] = Field(default_factory=dict, exclude_if=lambda value: not value)
+
+
+class RunStarted(StartBody):
     """A run passed admission.
 
     Attributes:
@@ -63,7 +74,7 @@ class RunStarted(Body, ProofFields):
     freshness: Freshness | None = None
 
 
-class RunResumed(Body, ProofFields):
+class RunResumed(StartBody):
     """A stopped or interrupted run was resumed."""
 
     actor: str

@@ -42,7 +42,9 @@ def _find_outdated(wanted: WantedPlan, items: Sequence[HeldChange]) -> list[Held
     held = set()
     holds_by_target, _ = find_holds(wanted, EarlierChanges(), repeats)
     for target, holds in holds_by_target.items():
-        causes = {hold.cause for hold in holds} - approved - {"manual_edit"}  # Edits are compared one by one below.
+        # The writer checks the rules on fields when it delivers a run. Later runs must not close its proposal.
+        causes = {hold.cause for hold in holds if hold.rule is None}
+        causes -= approved | {"manual_edit"}  # Edits are compared one by one below.
         if any(HOLD_CAUSES[cause].waiver is None for cause in causes):  # The proposing pass may have had a waiver.
             held.add(target)
     for item in items:  # Nobody has decided about a value that was entered after the change was planned.

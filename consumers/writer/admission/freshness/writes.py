@@ -96,6 +96,11 @@ class WriteCheck:
         """Return whether a create's node existed already, and nothing shows that the run made it."""
         return self._existing_nodes.get(create.operation_id) == node_id
 
+    @property
+    def found_creates(self) -> Container[str]:
+        """The ids of the creates for which :meth:`was_found` can be true."""
+        return self._existing_nodes
+
     async def check_remaining(self) -> list[Finding]:
         """Return the findings for all operations that have not succeeded."""
         self._own_writes.catch_up(self._operations, self._history)
