@@ -47,6 +47,7 @@ from ledger.database.errors import (
     StoreError,
 )
 from ledger.events.run_state import RunState
+from ledger.infrahub.errors import DestinationReadError
 from ledger.lifecycle.run import Run
 from ledger.store.inbox import CommandListener, RunCommand
 from ledger.store.ledger import Ledger
@@ -269,7 +270,7 @@ class _Supervisor:
                 has_checks = bool(await ledger.events.list_unchecked_writes(row.id))
                 is_check_due = has_checks and row.settle_for == 0 and read_clock() >= self._next_check_at
                 if (has_work or is_check_due) and not row.has_live_lease:
-                    if await self._is_worth_claiming(commands, stop):
+                    if await self._is_worth_claiming(ledger, commands, stop):
                         self._seen_commands = {command.inbox_id for command in commands}
                         return True
                     failure = self.problem
@@ -284,17 +285,20 @@ class _Supervisor:
             await wait_for_any([stop, notified], self.writer.settings.poll_interval)
         return False
 
-    async def _is_worth_claiming(self, commands: Sequence[RunCommand], stop: asyncio.Event) -> bool:
+    async def _is_worth_claiming(self, ledger: Ledger, commands: Sequence[RunCommand], stop: asyncio.Event) -> bool:
         if not self._must_probe:
             return True
         for command in commands:
             needs_destination = command.kind in ("commit", "resume")
             if not needs_destination and command.inbox_id not in self._seen_commands:
                 return True  # A person can stop a run during an outage.
-        return await self._probe(stop)
+        return await self._probe(ledger, commands, stop)
 
-    async def _probe(self, stop: asyncio.Event) -> bool:
-        """Return whether the destination answers before ``stop`` is set."""
+    async def _probe(self, ledger: Ledger, commands: Sequence[RunCommand], stop: asyncio.Event) -> bool:
+        """Return whether the destination answers before ``stop`` is set.
+
+        An outage is recorded only if ``commands`` wait for its end, because another worker may have no trouble.
+        """
         probing = asyncio.create_task(self.writer.probe())
         try:
             await wait_for_any([stop], None, probing)
@@ -303,6 +307,8 @@ class _Supervisor:
             [error] = await asyncio.gather(probing, return_exceptions=True)
         if isinstance(error, RETRY_LATER_ERRORS):
             self._report(error)
+            if commands and isinstance(error, DestinationReadError) and error.is_outage:
+                await ledger.outages.record(self.writer.binding, str(error))
             return False
         # Any other error, such as a deleted branch, will occur again in the run and be recorded there.
         self._must_probe = False
@@ -348,7 +354,7 @@ class _Supervisor:
                 if is_turn_over:
                     # A probe cannot detect a fault such as a lack of memory. Longer turns limit the number of claims.
                     self._turn_seconds = max(2 * self._turn_seconds, settings.lease_seconds)
-                if is_turn_over or not await self._probe(stop):
+                if is_turn_over or not await self._probe(session.ledger, commands, stop):
                     self._must_probe = True
                     return max(delay, 2 * settings.poll_interval)  # Every other worker polls within this time.
                 await wait_unless_stopped(stop, max(delay, settings.poll_interval))

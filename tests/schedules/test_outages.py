@@ -83,6 +83,21 @@ async def test_outage_that_a_worker_meets_is_shown_everywhere_until_it_ends(
     assert (await site.get_status()).state == "in_sync"
 
 
+async def test_worker_that_only_probes_records_the_outage_that_holds_up_a_run(site: Installation) -> None:
+    await queue_run(site)
+    ledger = await site.context.get_ledger()
+    drop_requests(site)
+
+    async with running_worker(site):
+        await until_true(lambda: is_unreachable(site))
+        [row] = await ledger.bindings.list_all([1])
+        await ledger.outages.end(row.binding)  # As when a remote producer has a route to Infrahub.
+
+        await until_true(lambda: is_unreachable(site))
+
+    assert (await site.get_status()).state == "failing"
+
+
 async def test_outage_that_a_command_meets_keeps_its_start(site: Installation) -> None:
     run_id = await queue_run(site)
     drop_requests(site)
