@@ -181,6 +181,29 @@ async def test_pass_with_nothing_to_do_passes_nobody_on(site: Installation) -> N
     assert list_names(await run_pass_for(site, "ada")) == ["ada"]
 
 
+async def test_status_shows_the_trigger_that_waits_for_a_freeze(site: Installation) -> None:
+    await site.sync()
+    site.cli.expect(0, "freeze", "--reason", "year end")
+    await trigger_sync(site.context.on_behalf_of(Principal(name="bob")), NAME, reason="CHG-7")
+
+    for output in (site.cli.expect(0, "status"), site.cli.expect(0, "status", NAME)):
+        assert "after the freeze" in output
+        assert "triggered by bob" in output
+        assert "CHG-7" in output
+
+
+async def test_pages_show_the_ticket_that_a_run_has_inherited(site: Installation, private_dsns: dict[str, str]) -> None:
+    await site.sync()
+    node_id = site.find("a")
+    site.write("abc", "new")
+    reason = f"Scheduled sync '{NAME}';  from run 20270108T1932-379fe045: bob (signed in): CHG-77"
+    await site.app.sync("config.yml", reason=reason)
+
+    async with served(private_dsns, commands=site.context) as server, visitor(server, Role.AUDITOR) as user:
+        for path in ("/history", "/runs", f"/bindings/1/objects/{node_id}"):
+            assert "CHG-77</bdi>" in (await user.get(path)).text  # A tooltip is not enough.
+
+
 async def test_pass_after_a_freeze_or_a_pause_credits_nobody(site: Installation) -> None:
     await site.sync()
     site.write("abc", "new")
