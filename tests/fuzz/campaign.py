@@ -33,7 +33,9 @@ from tests.fuzz.installation import Installation, Rules, run_installation
 from tests.fuzz.steps import (
     EXEMPT_CABLES,
     LIMIT_DELETES,
+    LIMIT_SERIALS,
     LOW_MAX_DELETES,
+    MAX_SERIALS,
     MORE_SITES,
     SITES_PER_SEED,
     Step,
@@ -74,7 +76,9 @@ class Campaign(ExitStack):
         rules = Rules(exempts_cables=EXEMPT_CABLES in steps)
         if LIMIT_DELETES in steps:
             rules = rules._replace(max_deletes=LOW_MAX_DELETES)
-        checks = Checks(installation.first_rows, exempts_cables=rules.exempts_cables, max_deletes=rules.max_deletes)
+        if LIMIT_SERIALS in steps:
+            rules = rules._replace(max_serials=MAX_SERIALS)
+        checks = Checks(installation.first_rows, **rules._asdict())
         async with installation.open_copy(rules) as context:
             trial = Trial(installation, context, checks, log)
             try:

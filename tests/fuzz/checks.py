@@ -20,6 +20,7 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 * A request that overwrites a manual edit has only changes that are connected to an edit.
 * No sync asks again about a kept edit, until the row or a person changes that field.
 * If a sync has more deletes than ``max_deletes``, each needs an approver, however they are divided.
+* With a rule on serial numbers, no more switches change theirs without an approver than the rule allows in an hour.
 
 ``tests.support.kept_objects`` and ``tests.support.entered_values`` keep the records by which these checks judge.
 """
@@ -58,6 +59,7 @@ from tests.fuzz.questions import (
     list_unconnected_changes,
 )
 from tests.fuzz.reviews import Key, Review, ShownFields, Subject, apply_shown_values, build_key
+from tests.fuzz.serials import SerialChanges
 from tests.support.kept_objects import KeptObjects, find_parts, find_referents
 from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts
 
@@ -99,6 +101,10 @@ class Allowance(Enum):
         "An approval deletes a kept object. Another object takes its key or one of its ports, and the review has listed"
         " it and has said who kept objects."
     )
+    CONFIRMED_SERIAL = (
+        "A confirmed request goes on to wait for an approver. It overwrites serial numbers that people have typed, and"
+        " those count towards the rule only once somebody confirms them."
+    )
     VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
 
 
@@ -121,15 +127,24 @@ class Failure(NamedTuple):
 class Checks:
     """Collects the first failure of each site, and counts the allowances that were used."""
 
-    def __init__(self, first_rows: Rows, *, exempts_cables: bool, max_deletes: int = DEFAULT_MAX_DELETES) -> None:
+    def __init__(
+        self,
+        first_rows: Rows,
+        *,
+        exempts_cables: bool,
+        max_deletes: int = DEFAULT_MAX_DELETES,
+        max_serials: int | None = None,
+    ) -> None:
         self.failures: dict[int | None, Failure] = {}
         self.allowances: Counter[Allowance] = Counter()
         self.manual_work = ManualWork()
         self.kept_edits = KeptEdits()
+        self.serials = SerialChanges()
         self._entered = self.manual_work.entered
         self._set_by_hand = self.manual_work.set_by_hand
         self._exempts_cables = exempts_cables
         self._max_deletes = max_deletes
+        self._max_serials = max_serials
         self._rows = first_rows  # As the last pass of each source has read them.
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
@@ -434,7 +449,15 @@ class Checks:
 
     # After each pass and each approval
 
+    def check_serial_limit(self, before: Nodes, after: Nodes) -> None:
+        """Check that a step of the product has stayed within the allowance, which all steps and sources share."""
+        self.serials.note_writes(before, after)
+        count = len(self.serials.unapproved)
+        if self._max_serials is not None and count > self._max_serials:
+            self.fail("no hour has more unapproved changes than the limit", f"{count} serial numbers have changed")
+
     def _check_writes(self, before: Nodes, after: Nodes) -> None:
+        self.check_serial_limit(before, after)
         dropped = self._find_dropped(before, after)
         new_ids = {node.row_id: node_id for node_id, node in after.items()}
         for node_id, node in before.items():

@@ -26,6 +26,7 @@ from ledger.events.bodies.policy import DEFAULT_MAX_DELETES
 from scripts.paths import ROOT
 from tests.fuzz.inventory import KINDS, LISTS, SOURCES, UNMAPPED, Inventory, export_rows
 from tests.fuzz.nodes import Node, Nodes, Rows, list_node_facts, list_row_facts
+from tests.fuzz.serials import SERIAL_RULE
 from tests.support.harness.cli import TOKEN, CommandLine, accept_test_cluster
 from tests.support.servers.postgres import get_shared_server
 from tests.support.servers.sandbox import RunningSandbox
@@ -39,6 +40,7 @@ class Rules(NamedTuple):
 
     exempts_cables: bool = False
     max_deletes: int = DEFAULT_MAX_DELETES
+    max_serials: int | None = None
 
 
 class Installation:
@@ -119,10 +121,13 @@ class Installation:
 
     def _write_settings(self, rules: Rules) -> None:
         deletes = '{ except = ["DcimCable"] }' if rules.exempts_cables else "true"
+        required = [f"deletes = {deletes}", f"more_than = {200 * self.sites}"]
+        if rules.max_serials is not None:
+            required.append(f'fields."{SERIAL_RULE}" = {{ more_than = {rules.max_serials} }}')
         lines = [
             "[[destination]]",
             f'url = "{self.sandbox.url}"',
-            f"require_approval = {{ deletes = {deletes}, more_than = {200 * self.sites} }}",
+            f"require_approval = {{ {', '.join(required)} }}",
             f"max_deletes = {rules.max_deletes}",
         ]
         for source in SOURCES:

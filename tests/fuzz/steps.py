@@ -30,6 +30,8 @@ A step is a word and its arguments. Semicolons separate the steps::
     For the whole history, deleting a cable needs no approval.
 ``limit_deletes``
     For the whole history, ``max_deletes`` is 2.
+``limit_serials``
+    For the whole history, only 8 switches may change their serial number without an approver.
 ``more_sites 2000``
     The sources have all sites up to that of this id. With only one, the delete of two cables is a mass delete.
 
@@ -64,6 +66,8 @@ from tests.fuzz.inventory import (
 
 SITES_PER_SEED = 15
 LOW_MAX_DELETES = 2
+MAX_SERIALS = 8
+"""A day changes about ten serial numbers, so the first pass tends to fit and a later one does not."""
 _DAYS = 3
 _MAX_EDITS_A_DAY = 3
 _CHANCE_OF_LOSS = 0.04  # For each edit.
@@ -173,6 +177,7 @@ class Step(NamedTuple):
 
 EXEMPT_CABLES = Step("exempt_cables")
 LIMIT_DELETES = Step("limit_deletes")
+LIMIT_SERIALS = Step("limit_serials")
 MORE_SITES = Step("more_sites", (2 * IDS_PER_SITE,))
 
 
@@ -208,13 +213,16 @@ def invent_steps(seed: int) -> list[Step]:
     """Return the histories of a seed.
 
     Even seeds exempt cables from approval. Multiples of 5 have several questions at once, and multiples of 10 also a
-    low ``max_deletes``. Of the other seeds, 2, 3, 6, 7 and so on are about kept objects.
+    low ``max_deletes``. Of the other seeds, 2, 3, 6, 7 and so on are about kept objects. The rest are ordinary
+    days, of which 1, 9, 17 and so on have an approval rule on serial numbers.
     """
     steps = [EXEMPT_CABLES] if seed % 2 == 0 else []
     if seed % 10 == 0:
         steps.append(LIMIT_DELETES)
     if seed % 5 == 0:
         return steps + _invent_questions(seed)
+    if seed % 8 == 1:
+        steps.append(LIMIT_SERIALS)
     is_about_kept_objects = seed % 4 >= 2
     days = _invent_removals(seed) if is_about_kept_objects else _invent_ordinary_days(seed)
     return steps + _answer_in_part(random.Random(f"answers {seed}"), days)

@@ -7,9 +7,11 @@ from unittest import mock
 import pytest
 
 from ledger import Application
+from ledger.lifecycle.field_rules import Usage
+from ledger.store.approvals import ApprovalQueries
 from tests.fuzz.campaign import Campaign, Result
 from tests.fuzz.checks import Allowance, Failure
-from tests.fuzz.steps import MORE_SITES, SITES_PER_SEED, Step, format_steps, invent_steps, parse_steps
+from tests.fuzz.steps import LIMIT_SERIALS, MORE_SITES, SITES_PER_SEED, Step, format_steps, invent_steps, parse_steps
 
 
 @pytest.fixture(scope="module")
@@ -24,7 +26,8 @@ def campaign(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Campaign]:
 async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     campaign: Campaign, seed: int, record_property: Callable[[str, object], None]
 ) -> None:
-    result = await campaign.run(invent_steps(seed))
+    steps = invent_steps(seed)
+    result = await campaign.run(steps)
     allowances = {f"allowed {allowance.name.lower()}": result.allowances[allowance] for allowance in Allowance}
     record_property("situations", {**result.situations, **allowances})
     assert result.failures == [], f"Shrink them with: make fuzz N={SITES_PER_SEED} SEED={seed}"
@@ -37,6 +40,8 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     assert result.situations["repeat applied"]
     assert result.situations["replug by hand"]
     assert result.situations["row returns to its node"]
+    assert result.situations["serial changed without an approver"]
+    assert bool(result.situations["asked about serial numbers"]) == (LIMIT_SERIALS in steps)
 
 
 @pytest.mark.slow
@@ -57,6 +62,17 @@ async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campa
     with mock.patch.object(Application, "reject", return_value=mock.Mock(remainder=None)):
         result = await campaign.run(steps)
     assert [failure.check for failure in result.failures] == ["a rejected delete is not made"]
+
+
+@pytest.mark.slow
+async def test_history_fails_if_each_source_has_an_allowance_of_its_own(campaign: Campaign) -> None:
+    steps = parse_steps("limit_serials; set_serial 100 10; set_serial 110 50; pass east; pass west")
+    with (
+        mock.patch("tests.fuzz.campaign.MAX_SERIALS", 1),
+        mock.patch.object(ApprovalQueries, "read_field_usage", return_value=Usage()),
+    ):
+        result = await campaign.run(steps)
+    assert [failure.check for failure in result.failures] == ["no hour has more unapproved changes than the limit"]
 
 
 @pytest.mark.slow

@@ -17,6 +17,7 @@ from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.events.commit import Policy
 from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.run import Run
 from ledger.review.document import build_review_document
 from producers.planner.result import Plan
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
@@ -26,12 +27,20 @@ from tests.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
 from tests.fuzz.manual_edits import ManualEditor
 from tests.fuzz.nodes import Nodes, list_node_facts
 from tests.fuzz.reviews import Review, describe_changes, read_review
+from tests.fuzz.serials import SERIAL_RULE
 from tests.fuzz.steps import BY_HAND, Step
 from tests.support.removal_reasons import list_reasons, record_verdicts
 
 _BINDING_ID = 1
 _MAX_ROUNDS = 6
 """How often the person approves at the end. One approval can make way for the next request."""
+
+
+def _has_passed_to_approver(answered: Approval, run: Run) -> bool:
+    """Return whether a request that needed only a confirmation now waits because of the rule on serial numbers."""
+    if answered.request.needs_approver or run.state != "waiting":
+        return False
+    return run.approval is not None and SERIAL_RULE in run.approval.field_rules
 
 
 class Trial:
@@ -72,6 +81,7 @@ class Trial:
         await self._check_ledger()
         await self._check_drift()
         await self._check_revert()
+        self.situations["serial changed without an approver"] += len(self._checks.serials.unapproved)
 
     async def _take(self, step: Step) -> None:
         match step.action:
@@ -90,7 +100,7 @@ class Trial:
                 await self._unfreeze()
             case "lose_response" | "lose_request":
                 self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
-            case "exempt_cables" | "limit_deletes" | "more_sites":
+            case "exempt_cables" | "limit_deletes" | "limit_serials" | "more_sites":
                 pass  # The installation was opened that way.
             case "add_switch_twice":
                 self._add_switch_twice(step)
@@ -177,6 +187,8 @@ class Trial:
             self._log(f"    request for {describe_changes(review, after)}")
             self._checks.check_questions(review, before)
             self._checks.check_new_request(review, after)
+            if SERIAL_RULE in waiting[run_id].field_rules:
+                self._count("asked about serial numbers")
             for node_id in review.about_edits:
                 self._count(f"asked about {'an entered value' if node_id in review.deletes else 'a manual edit'}")
         confirmable = [reviews[run_id] for run_id in new_ids if not waiting[run_id].request.needs_approver]
@@ -227,7 +239,7 @@ class Trial:
         return chosen
 
     async def _approve(self, requests: Mapping[str, Approval]) -> None:
-        for run_id in requests:
+        for run_id, approval in requests.items():
             review, before = await self._read_review(run_id), self._installation.read_nodes()
             if self._checks.needs_taken_port(review, before):
                 self._checks.allow(Allowance.TAKEN_PORT)
@@ -244,11 +256,15 @@ class Trial:
             if self._is_frozen:
                 self._checks.fail("an approval is refused during a freeze", "it was accepted")
                 continue
+            if approval.request.needs_approver:
+                self._checks.serials.note_approval(review)
             run = await self._app.wait(run_id)
             after = self._note_writes(before)
             self._checks.check_other_requests(review, others, before, after)
             self._checks.check_approval(review, before, after)
-            if run_id in self._current_requests and run.state != "applied":
+            if _has_passed_to_approver(approval, run):
+                self._checks.allow(Allowance.CONFIRMED_SERIAL)
+            elif run_id in self._current_requests and run.state != "applied":
                 self._checks.fail("requests can be answered in any order", f"a run is {run.state}: {run.message}")
             self._count(f"approved and {run.state}", run.message)
 
@@ -420,7 +436,9 @@ class Trial:
         await self._apply_revert(plan)
 
     async def _apply_revert(self, plan: Plan) -> None:
+        before = self._installation.read_nodes()
         run = await self._app.apply(plan.run, expected_checksum=plan.plan_checksum, policy=Policy(allow_deletes=True))
+        self._checks.check_serial_limit(before, self._installation.read_nodes())
         if run.state == "waiting":
             await self._person.approve(run.run_id, reason="Undo it.", token=self._installation.token)
             run = await self._app.wait(run.run_id)
