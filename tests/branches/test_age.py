@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
+from datetime import timedelta
 from pathlib import Path
 from typing import cast
 
@@ -14,6 +15,7 @@ from ledger.audit.integrity.projections import verify_projections
 from ledger.audit.integrity.verify import verify_binding
 from ledger.audit.integrity.witness import Witness
 from ledger.database.connections import PinnedSession, PooledSession
+from ledger.database.queries import load_queries
 from ledger.plan.manifest import SourceRevision
 from ledger.store.ledger import Ledger
 from tests.support.harness.delivery import DeliveryLab, hosts
@@ -77,6 +79,8 @@ async def count_rows_read(lab: DeliveryLab, dsn: str) -> dict[str, int]:
             "ownership": lambda: ledger.ownership.read(binding_id),
             "last manifest": lambda: ledger.sources.get_last_applied_manifest(binding_id, "netbox"),
             "revision": lambda: ledger.sources.get_revision(binding_id, "netbox"),
+            # With a period of zero, every run is too old to count.
+            "allowances": lambda: connection.fetch(load_queries()["recent_unapproved"], binding_id, timedelta(0)),
             "witness": lambda: Witness().check_changed_logs(ledger),
         }
         counts = {}

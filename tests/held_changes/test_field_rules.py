@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -9,6 +10,7 @@ from ledger import PlanOptions, Policy
 from ledger.app.reports.audit import verify
 from ledger.app.sync.status import get_sync
 from ledger.core.exit_codes import ExitCode
+from ledger.database import connections
 from ledger.store import approvals
 from tests.held_changes.test_questions import find_request, list_questions
 from tests.held_changes.test_requests import NEW, ApprovalTeam, cli, team
@@ -206,6 +208,17 @@ async def test_open_proposal_uses_the_allowance_and_stays_open(team: ApprovalTea
 
     await sync(team, "ab")
     assert (await team.site.app.get_run(proposed.run_id)).state == "proposed"
+
+
+@pytest.mark.parametrize(("rules", "is_read"), [("{ deletes = true }", False), (TWO_SERIALS, True)])
+async def test_last_hour_is_read_only_under_a_rule_on_a_field(team: ApprovalTeam, rules: str, is_read: bool) -> None:
+    await start(team, rules=rules)
+    with mock.patch.object(connections, "bind_query", wraps=connections.bind_query) as bind_query:
+        run = (await sync(team, "a")).run
+        revert = await team.site.app.revert(run.run_id)
+        await team.site.app.apply(revert.run, expected_checksum=revert.plan_checksum)
+    queries = {call.args[0] for call in bind_query.call_args_list}
+    assert ("recent_unapproved" in queries) == is_read
 
 
 @pytest.mark.parametrize(

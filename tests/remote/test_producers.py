@@ -103,6 +103,26 @@ def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) 
     assert "The run was not retried" in remote.expect(4, *command)
 
 
+def test_producer_learns_what_has_used_an_allowance_and_holds_only_the_excess(cli: CommandLine, tmp_path: Path) -> None:
+    cli.declare('require_approval.fields."BuiltinTag.description" = { more_than = 1 }')
+    tokens = run_in_thread(make_tokens({"admin": cli.get_dsns().admin}))
+    folder = tmp_path / "producer"
+    folder.mkdir()
+    with run_service(cli) as url:
+        variables = {"APPLY_LEDGER_SERVER": url, "APPLY_LEDGER_TOKEN": tokens[Role.OPERATOR]}
+        remote = CommandLine(folder, cli.sandbox, cli.branch, folder / "no-database", variables)
+        remote.source({"name": "a", "description": "up"}, {"name": "b", "description": "up"})
+        remote.sync()
+        remote.source({"name": "a", "description": "down"}, {"name": "b", "description": "up"})
+        remote.sync()
+        remote.source(*({"name": name, "description": "down"} for name in "abc"))
+        remote.expect(ExitCode.APPROVAL_MISSING, *SYNC)
+
+    # The writer alone would have made the new tag wait too.
+    tags = cli.sandbox.store.branches[cli.branch].iter_nodes("BuiltinTag")
+    assert {tag.values["name"]: tag.values["description"] for tag in tags} == {"a": "down", "b": "up", "c": "down"}
+
+
 def test_entry_does_not_prune_by_a_rule_that_only_the_producer_has(remote: CommandLine) -> None:
     table = ("[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true")
     remote.declare("require_approval = { deletes = true }", *table)

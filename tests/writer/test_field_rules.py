@@ -45,6 +45,12 @@ async def apply_by_hand(lab: Lab, operations: list[PlannedOperation], **files: A
     return (await lab.pipeline.apply(run_dir, policy=Policy(freshness="none"))).exit_code
 
 
+async def test_sources_share_one_allowance(lab: Lab) -> None:
+    await lab.sync("sheet", {"Host": {"x": {}}})
+    await lab.sync("sheet", {"Host": {"x": {"note": "down"}}})
+    assert await lab.apply(await lab.plan("netbox", {"Host": {"a": {"note": "down"}, "b": {}, "c": {}}})) is WAITING
+
+
 async def test_creates_of_existing_objects_count(lab: Lab) -> None:
     upserts = [create("LabHost", {"name": name}, {"name": name, "note": "down"}) for name in "ab"]
     assert await apply_by_hand(lab, upserts) is WAITING
