@@ -22,8 +22,9 @@ def read_values(cli, kind, attribute):
 
 def test_jobs_use_the_recommended_settings():
     recommended = read_settings("tutorials/from-netbox.md")
+    with_example_schema = recommended.replace("InterfacePhysical.status", "DcimInterface.enabled")
 
-    assert read_settings(PAGE) == recommended.replace("https://infrahub.example.com", SANDBOX_URL)
+    assert read_settings(PAGE) == with_example_schema.replace("https://infrahub.example.com", SANDBOX_URL)
 
 
 @pytest.mark.slow

@@ -96,7 +96,8 @@ class Campus:
 
 
 def read_recommended_rule() -> str:
-    [rule] = re.findall(r"(?m)^require_approval = .*$", (ROOT / "docs/how-to/schedules.md").read_text(encoding="utf-8"))
+    page = (ROOT / "docs/how-to/schedules.md").read_text(encoding="utf-8")
+    [rule] = re.findall(r"(?m)^\[destination\.require_approval]\n(?:.+\n)+", page)
     return str(rule)
 
 

@@ -50,7 +50,11 @@ roles.approver = ["approvers"]
 
 [[destination]]
 url = "{sandbox}"
-require_approval = {{ deletes = true, more_than = 200 }}
+
+[destination.require_approval]
+deletes = true
+more_than = 200
+fields."DcimInterface.enabled" = {{ more_than = 5 }}
 
 [[sync]]
 config_file = "netbox.yml"

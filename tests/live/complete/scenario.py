@@ -39,7 +39,11 @@ request_timeout = 180
 [[destination]]
 url = "{url}"
 deliver = "{deliver}"
-require_approval = {{ deletes = true, more_than = 200 }}
+
+[destination.require_approval]
+deletes = true
+more_than = 200
+fields."InterfacePhysical.status" = {{ more_than = 5 }}
 
 [[sync]]
 config_file = "config.yml"
