@@ -22,7 +22,7 @@ def match_protected_fields(
     ledger = context.ledger
     if not get_field_rules(ledger.approval):
         return {}
-    unanswered = _find_unanswered_targets(context)
+    unanswered = _find_unanswered_targets(context, [*changes, *waiting])
     changed = find_protected_changes(context, [change for change in changes if change.target not in unanswered])
     beside = find_protected_changes(context, [change for change in waiting if change.target not in unanswered])
     return match_field_rules(changed, ledger.approval, ledger.field_usage, beside)
@@ -37,7 +37,7 @@ def find_protected_changes(context: PlanningContext, changes: Sequence[Change]) 
     return find_field_changes(changes, collect_old_values(changes), required, reach)
 
 
-def _find_unanswered_targets(context: PlanningContext) -> set[TargetId]:
+def _find_unanswered_targets(context: PlanningContext, changes: Sequence[Change]) -> set[TargetId]:
     """Return the protected changes that already wait for a confirmation, such as the overwrite of a manual edit.
 
     They use no allowance until somebody confirms them. The writer then checks the rules again.
@@ -45,5 +45,11 @@ def _find_unanswered_targets(context: PlanningContext) -> set[TargetId]:
     if context.options.overwrite_edits:  # This pass answers for them.
         return set()
     waiting = context.ledger.decisions.waiting
-    unanswered = [held.change for held in waiting if not held.approval.request.needs_approver]
+    asked = {held.target: held.change for held in waiting if not held.approval.request.needs_approver}
+    unanswered = []
+    for change in changes:
+        earlier = asked.get(change.target)
+        # Another change of the same object may need no confirmation, as after the edit was undone.
+        if earlier is not None and change.operation is not None and change.fingerprint == earlier.fingerprint:
+            unanswered.append(change)
     return collect_targets(find_protected_changes(context, unanswered))
