@@ -7,7 +7,7 @@ values.
 
 import heapq
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from typing import Any, Literal, NamedTuple
 
@@ -540,13 +540,14 @@ def print_holds(
         printer.add_line(Text(f"!! {ledger.outdated}", style="yellow"), 2)
     for line in _describe_request(approval, ledger.successor) if approval else ():
         printer.add_line(Text(shorten_text(line, _MAX_REQUEST_LINE_LENGTH)), 2)
+    protected = {hold.rule.partition(".")[2] for hold in holds if hold.rule}
     for section in _list_hold_sections(saved, holds, resources):
         changes = section.changes
         for text in section.heading:
             printer.add_line(text, 2)
         visible = changes if detail else changes[:SUMMARY_LIMIT]
         for change in visible:
-            printer.add_line(_format_held_change(change, section.holds, ledger), 4)
+            printer.add_line(_format_held_change(change, section.holds, protected, ledger), 4)
         is_decided = ledger.approval is not None and ledger.approval.state != "waiting"
         if not is_decided and any(change.has_several_edits for change in changes):
             printer.add_line(Text(SEVERAL_EDITS_ADVICE), 4)
@@ -558,7 +559,9 @@ def print_holds(
     printer.add_blank()
 
 
-def _format_held_change(change: Resource, holds: Sequence[Hold], ledger: ReviewContext) -> Text:
+def _format_held_change(
+    change: Resource, holds: Sequence[Hold], protected: Container[str], ledger: ReviewContext
+) -> Text:
     previous_key = get_previous_key(change)
     if previous_key:
         old_name = format_object(change.kind, change.identity | previous_key)
@@ -566,23 +569,33 @@ def _format_held_change(change: Resource, holds: Sequence[Hold], ledger: ReviewC
         text = Text.assemble((f"{SIGNS['update']} {old_name} becomes {new_name}", STYLES["update"]))
     else:
         text = _format_with_cascade(change)
-    if effect := _describe_held_write(change, holds):
+    if effect := _describe_held_write(change, holds, protected):
         text.append(f"  (also {effect})" if previous_key else f"  ({effect})", style="italic")
     if change.target in ledger.rejected:
         text.append("  rejected", style="bold")
     return text
 
 
-def _describe_held_write(change: Resource, holds: Sequence[Hold]) -> str:
-    """Say what a write does to its fields, if that explains some holds. A changed key shows as a rename instead."""
+def _describe_held_write(change: Resource, holds: Sequence[Hold], protected: Container[str]) -> str:
+    """Say what a write does to its fields, if that explains some holds. A changed key shows as a rename instead.
+
+    The ``protected`` fields are those whose approval rules hold the plan. Their values are always shown.
+    """
+    fields = []
+    if change.action == "update":
+        fields = [item for item in get_field_changes(change) if item.field not in change.identity]
+    protected_values = []
+    for item in fields:
+        if item.field in protected:
+            protected_values.append(f"{format_field_names([item.field])}: {format_change(change, item).line}")
+
     if change.line is not None and any(hold.cause == "manual_edit" for hold in holds):
         edits = [name for name in change.line.undone_edits if name not in change.identity]
         if edits:
-            return describe_undone_edits(edits)
-    if change.action != "update" or not holds:
+            return "; ".join([describe_undone_edits(edits), *protected_values])
+    if not holds:
         return ""
 
-    fields = [item for item in get_field_changes(change) if item.field not in change.identity]
     lost_fields = {(hold.kind, hold.field) for hold in holds if hold.field}
     # If the source only stops supplying the lost field, the other fields would be mistaken for the loss.
     is_unrelated = lost_fields and lost_fields.isdisjoint((change.kind, item.field) for item in fields)
@@ -590,8 +603,8 @@ def _describe_held_write(change: Resource, holds: Sequence[Hold]) -> str:
         return ""
     description = f"changes {format_field_names([item.field for item in fields])}"
     if len(fields) == 1:
-        description += f": {format_change(change, fields[0]).line}"
-    return description
+        return f"{description}: {format_change(change, fields[0]).line}"
+    return "; ".join([description, *protected_values])
 
 
 def _print_held_losses(printer: Printer, saved: SavedPlan, ledger: ReviewContext, *, detail: bool) -> None:
