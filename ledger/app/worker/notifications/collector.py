@@ -8,7 +8,7 @@ run is reported only if the status of its sync shows that the pass has given up.
 """
 
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Container
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Literal, assert_never
@@ -76,14 +76,17 @@ async def collect_notifications(ledger: Ledger, outbox: Outbox, subjects: Collec
 
 
 async def _drop_obsolete_requests(ledger: Ledger, outbox: Outbox) -> None:
-    if not any(message.request for message in outbox.pending):
+    if not outbox.unsent_requests:
         return
     waiting = set()
     for row in await ledger.bindings.list_active():
         for approval in await ledger.approvals.list_pending(row.id):
             if approval.state == "waiting":
                 waiting.add(RunKey(row.id, approval.run_id))
-    outbox.pending = [message for message in outbox.pending if message.request is None or message.request in waiting]
+    obsolete = outbox.unsent_requests - waiting
+    outbox.pending = [message for message in outbox.pending if message.request not in obsolete]
+    for request in obsolete:  # Its successor has to be reported instead.
+        outbox.get_destination(request.binding_id).field_requests.pop(request.run_id, None)
 
 
 async def _read_syncs(ledger: Ledger) -> dict[SyncTarget, SyncStatus]:
@@ -120,11 +123,42 @@ class _Collector:
             record.position = events[-1].position
         if record.position == start:
             return
-        for approval in await self.ledger.approvals.list_pending(row.id):
-            if approval.state == "waiting" and start < approval.requested_position <= record.position:
+        await self._check_requests(row, start)
+        await self._check_conflicts(row)
+
+    async def _check_requests(self, row: BindingRow, start: int) -> None:
+        """Report the requests that were made after the position ``start``, and still wait.
+
+        While a script shuts one port after another, each pass replaces a request with a larger one. Only the first is
+        reported, and its review links to the latest.
+        """
+        record = self.outbox.get_destination(row.id)
+        pending = await self.ledger.approvals.list_pending(row.id)
+        waiting = [approval for approval in pending if approval.state == "waiting"]
+        new = [approval for approval in waiting if start < approval.requested_position <= record.position]
+        if not new:
+            return
+
+        reported = await self._follow_field_requests(row, {approval.run_id for approval in waiting})
+        for approval in new:
+            rules = approval.field_rules if approval.causes == {"approval_rule"} else []
+            if rules:
+                record.field_requests[approval.run_id] = rules
+            if not rules or not set(rules).issubset(reported.get(approval.run_id, ())):
                 run = await self.ledger.runs.get(row.id, approval.run_id)
                 self._report(messages.describe_request(row, approval, run))
-        await self._check_conflicts(row)
+
+    async def _follow_field_requests(self, row: BindingRow, waiting: Container[str]) -> dict[str, list[str]]:
+        """Forget the reported requests that no longer wait, and return their rules by the runs that replace them."""
+        record = self.outbox.get_destination(row.id)
+        rules_by_successor = {}
+        for run_id in [run_id for run_id in record.field_requests if run_id not in waiting]:
+            rules = record.field_requests.pop(run_id)
+            successor = await self.ledger.runs.find_successor(row.id, run_id)
+            has_arrived = RunKey(row.id, run_id) not in self.outbox.unsent_requests
+            if successor is not None and has_arrived:
+                rules_by_successor[successor] = rules
+        return rules_by_successor
 
     async def _check_run(self, row: BindingRow, event: StoredEvent) -> None:
         state = EVENT_KINDS[EventKind(event.kind)].state

@@ -148,10 +148,12 @@ class DestinationRecord(BaseModel):
     Attributes:
         position: The position of the last event that was considered.
         conflicts: The keys of the open conflicts, from :func:`hash_conflict`.
+        field_requests: The reported requests that only rules on fields hold, with those rules, by run id.
     """
 
     position: int = 0
     conflicts: set[str] = set()
+    field_requests: dict[str, list[str]] = {}
 
 
 class Outbox(BaseModel):
@@ -168,6 +170,11 @@ class Outbox(BaseModel):
     pending: list[Notification] = []
     destinations: dict[int, DestinationRecord] = {}
     syncs: dict[SyncTarget, SyncRecord] = {}
+
+    @property
+    def unsent_requests(self) -> set[RunKey]:
+        """The requests whose messages some recipient still waits for."""
+        return {message.request for message in self.pending if message.request is not None}
 
     def get_destination(self, binding_id: int) -> DestinationRecord:
         """Return the record of a destination. Add an empty one if there is none."""
