@@ -109,5 +109,7 @@ cutoff as (
 select recent.unapproved from start, cutoff, lateral (
     select body::json ->> 'unapproved' as unapproved from ledger.event
     where binding_id = $1 and kind = start.kind and position > cutoff.position
+        -- Without an upper bound, PostgreSQL expects a third of all starts, and compiles the query for a long log.
+        and position <= (select max(position) from ledger.event where binding_id = $1)
     offset 0) recent  -- As a join, this would read every event of the period.
 where recent.unapproved is not null;
