@@ -321,3 +321,16 @@ async def test_times_are_formatted_for_people() -> None:
     assert durations == ["870 ms", "4.2 s", "1 min", "3 h 12 min", "1 d"]
     assert format_datetime_input(datetime(2026, 1, 2, 3, 4, tzinfo=UTC)) == "2026-01-02T03:04"
     assert format_datetime_input(datetime(2026, 1, 2, 3, 4, 5, 6000, tzinfo=UTC)) == "2026-01-02T03:04:05.006"
+
+
+async def test_applied_run_shows_its_changes_as_applied_while_the_tables_lag(writable: WritableSite) -> None:
+    plan = make_covered_plan("run-ahead-of-tables", "cmdb", [tag("ahead-1"), tag("ahead-2")], {})
+    await commit(writable.recording, plan, actor="ada", reason="")
+    await writable.recording.started(plan)
+    for ordinal in range(2):
+        await writable.recording.outcome(plan, ordinal, "applied")
+    await writable.recording.ended(plan, "run.applied")
+
+    service = writable.server.service
+    outline = await service.reviews.get_outline(await service.get_run(1, plan.run_id), limit=10)
+    assert [change.outcome for change in outline.changes] == ["applied", "applied"]
