@@ -25,7 +25,13 @@ class UnresolvedReferenceError(PlanningError):
 
 
 class SourceUnreadableError(PlanningError):
-    """A source endpoint is missing or has invalid content."""
+    """A source endpoint is missing or has invalid content.
+
+    Attributes:
+        status: The HTTP status with which a server has refused the request, if that is the cause.
+    """
+
+    status: int | None = None
 
 
 class SyncBusyError(ApplyLedgerError):

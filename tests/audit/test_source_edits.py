@@ -409,6 +409,35 @@ async def test_unusable_log_gives_a_plan_without_authors(sync: Sync, fault: str)
     assert await sync.read_statements() == {"a": ""}
 
 
+@pytest.mark.parametrize(
+    ("state", "cause"),
+    [({"may_view_log": False}, "the token needs to view object changes"), ({"max_request_line": 200}, "HTTP 400")],
+)
+async def test_sync_warns_why_authors_cannot_be_read(sync: Sync, state: dict[str, Any], cause: str) -> None:
+    await sync.apply()
+    sync.edit("ada", serial="2")
+    vars(sync.server).update(state)
+
+    warnings = (await sync.plan()).warnings
+
+    [warning] = [text for text in warnings if "may lack their author and ticket" in text]
+    assert cause in warning
+
+
+async def test_edit_of_more_rows_than_fit_into_one_request_keeps_its_author_and_ticket(sync: Sync) -> None:
+    sync.server.max_page_size = 100
+    names = [f"bulk-{number}" for number in range(192)]
+    site = sync.find("ams", "dcim.sites")
+    ids = [
+        sync.server.insert_unlogged(DEVICES, {"name": name, "site": site, "serial": "1", "mtu": 1}) for name in names
+    ]
+    await sync.apply()
+    sync.server.user, sync.server.message = "ben", "CHG-7"
+    sync.server.update(DEVICES, *({"id": row_id, "serial": "2"} for row_id in ids))
+
+    assert await sync.read_statements() == dict.fromkeys(names, 'ben, "CHG-7"')
+
+
 async def test_hostile_message_is_escaped_and_shortened(sync: Sync) -> None:
     await sync.apply()
     sync.server.message = "\x00\x1b[2J" + "x" * 1000

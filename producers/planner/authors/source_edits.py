@@ -28,8 +28,6 @@ from functools import cache, partial
 from itertools import chain
 from typing import Any
 
-import structlog
-
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.labelled_passwords import mask_passwords
 from ledger.core.text import shorten_text
@@ -40,6 +38,7 @@ from ledger.plan.describe import SENSITIVE, escape_name
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject
 from ledger.plan.values import is_blank, normal_form
+from producers.cache import FullReadRequiredError
 from producers.config.paths import ABSENT, get_path_value
 from producers.config.transforms import apply_transforms
 from producers.planner.authors.row_history import RowHistory
@@ -64,8 +63,6 @@ from producers.planner.triage.parts import PlanPart
 from producers.sources.log_entries import PartialObject, RowEdit, RowKey, RowVersion
 from producers.sources.pages import Row
 from producers.sources.rest import LoggedSource
-
-_log = structlog.get_logger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +94,7 @@ async def mark_source_edits(
     log_time: datetime | None,
     is_mapping_changed: bool,
 ) -> DecidedPlan:
-    """Return the plan with the ``source_edits`` of its writes, as far as the log can be read.
+    """Return the plan with the ``source_edits`` of its writes, and warn if they cannot all be read.
 
     ``log_time`` is the end of the log before the rows were read.
     """
@@ -112,7 +109,10 @@ async def mark_source_edits(
     if not origins:
         return decided
     read_times = await run.request.find_read_times([origin.node_key for origin in origins])
-    return replace(decided, parts=await run.reporter.run_in_thread(finder.mark_parts, origins, read_times))
+    parts = await run.reporter.run_in_thread(finder.mark_parts, origins, read_times)
+    if finder.failure is not None:
+        run.warnings.append(f"Some changes may lack their author and ticket, because {finder.failure}.")
+    return replace(decided, parts=parts)
 
 
 class _AuthorFinder:
@@ -127,6 +127,7 @@ class _AuthorFinder:
         fetched_rows: Mapping[tuple[str, str], Row],
         is_mapping_changed: bool,
     ) -> None:
+        self.failure: str | None = None  # Why the search for authors has ended early.
         self._context = context
         self._decided = decided
         self._source = source
@@ -226,16 +227,16 @@ class _AuthorFinder:
                 starts[origin.row] = min(start, starts.get(origin.row, start))
 
         progress = partial(self._context.progress, "reading the change log")
-        log = self._source.change_log
-        for batch in log.read_versions(starts, ids_per_request=self._source.IDS_PER_REQUEST, progress=progress):
-            edited = [origin for row in batch for origin in origins_by_row[row]]
-            try:
+        try:
+            for batch in self._source.change_log.read_versions(starts, progress=progress):
+                edited = [origin for row in batch for origin in origins_by_row[row]]
                 rows = self._read_current_rows(edited, batch)
-            except ApplyLedgerError as exc:
-                _log.info("the change log names no further authors", reason=exc.message)
-                return
-            for origin in edited:
-                yield origin, batch[origin.row], rows.get((origin.entry.endpoint, origin.row.id))
+                for origin in edited:
+                    yield origin, batch[origin.row], rows.get((origin.entry.endpoint, origin.row.id))
+        except FullReadRequiredError as exc:
+            self.failure = exc.reason
+        except ApplyLedgerError as exc:
+            self.failure = f"a request for the edited rows failed: {exc.message.removesuffix('.')}; {exc.next_action}"
 
     def _read_current_rows(
         self, origins: Iterable[_Origin], versions: Mapping[RowKey, Sequence[RowVersion]]
