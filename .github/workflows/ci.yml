@@ -19,5 +19,5 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: bash .ci/run ${{ matrix.stage }}

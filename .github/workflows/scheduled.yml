@@ -23,7 +23,7 @@ jobs:
     container: python:${{ matrix.python }}-bookworm
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Run the tests with a random hash seed
         run: |
           export PYTHONHASHSEED=$RANDOM
@@ -35,7 +35,7 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Run the tests of the database with the query plans of a large ledger
         run: PARALLEL_PLANS=yes make test PYTEST_ARGS="tests/store tests/sql tests/projections tests/audit tests/writer tests/service"
 
@@ -44,7 +44,7 @@ jobs:
     container: python:latest
     timeout-minutes: 300
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Install the newest PostgreSQL, and the newest release of the oldest one that we support
         env:
           DEBIAN_FRONTEND: noninteractive
@@ -66,7 +66,7 @@ jobs:
     container: python:latest
     timeout-minutes: 15
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: pip install uv
       - name: Follow the README
         run: |
@@ -79,7 +79,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Follow the header of docker-compose.yml
         run: |
           sed -n '/^# First,/,/^#$/s/^#   //p' docker-compose.yml | sh -e
@@ -102,7 +102,7 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 330
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make test-full
 
   mutants:
@@ -110,7 +110,7 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make mutants
 
   fuzz:
@@ -118,7 +118,7 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Check a thousand new histories
         run: make fuzz N=1000 SEED="$(date +%y%m%d)00"
 
@@ -127,7 +127,7 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Simulate ten new months with each delivery
         run: |
           today=$(date +%y%m%d)
@@ -139,7 +139,7 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 210
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: make test PYTEST_ARGS="-m weekly"
 
   live:
@@ -147,6 +147,6 @@ jobs:
     container: python:3.14-bookworm
     timeout-minutes: 150
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - run: pip install uv # It fetches the older Python that Infrahub's server needs.
       - run: make live
