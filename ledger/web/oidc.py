@@ -33,7 +33,8 @@ from pydantic import BaseModel, SecretStr, ValidationError
 from ledger.app.settings import OidcSettings, ProviderUrl
 from ledger.app.tokens import Role, is_valid_name
 from ledger.core.connection import Route
-from ledger.core.errors import ForbiddenError, UnavailableError
+from ledger.core.errors import ConfigurationError, ForbiddenError, UnavailableError
+from ledger.infrahub.gateway import MASK
 
 CALLBACK_PATH = "/login/oidc/callback"
 
@@ -123,13 +124,7 @@ class OidcClient:
 
     async def _request(self, method: str, url: str, **options: Any) -> Any:
         """Return the JSON of a response. Errors never quote the response, because it may contain tokens (G12)."""
-        try:
-            route = Route.from_environment(url, os.environ)
-            client_options = await asyncio.to_thread(route.build_client_options, url)  # Loading authorities is slow.
-            async with asyncio.timeout(_TIMEOUT_SECONDS), httpx.AsyncClient(**client_options) as client:
-                response = await client.request(method, url, timeout=_TIMEOUT_SECONDS, **options)
-        except (httpx.HTTPError, httpx.InvalidURL, ssl.SSLError, TimeoutError) as error:
-            raise _build_provider_error(f"cannot be reached ({type(error).__name__})") from None
+        response = await _send(method, url, **options)
         if method == "POST" and response.status_code in (400, 401):
             raise ForbiddenError(
                 "The identity provider refused either the authorization code or the OIDC client secret.",
@@ -141,6 +136,32 @@ class OidcClient:
             return response.json()
         except ValueError:
             raise _build_provider_error("did not answer with JSON") from None
+
+
+async def _send(method: str, url: str, **options: Any) -> httpx.Response:
+    """Return the provider's response, or raise ``UnavailableError`` with the reason why there is none."""
+    try:
+        route = Route.from_environment(url, os.environ).with_setting_names(url="oidc.issuer")
+        client_options = await asyncio.to_thread(route.build_client_options, url)  # Loading authorities is slow.
+    except httpx.InvalidURL:
+        raise _build_provider_error("has an invalid address") from None
+    except ConfigurationError as error:
+        raise UnavailableError(error.message, next_action=f"ask the operator to {error.next_action}") from None
+
+    try:
+        async with asyncio.timeout(_TIMEOUT_SECONDS), httpx.AsyncClient(**client_options) as client:
+            return await client.request(method, url, timeout=_TIMEOUT_SECONDS, **options)
+    except TimeoutError:
+        raise _build_provider_error(f"did not answer within {_TIMEOUT_SECONDS} seconds") from None
+    except (httpx.RequestError, ssl.SSLError) as error:
+        diagnosis = route.diagnose(error)
+
+    reason = diagnosis.reason
+    for secret in route.secrets:  # The reason can quote a proxy, and anybody can open the login page.
+        reason = reason.replace(secret, MASK)
+    raise UnavailableError(
+        f"The identity provider cannot be reached: {reason}.", next_action=f"ask the operator to {diagnosis.advice}"
+    )
 
 
 def verify_id_token(settings: OidcSettings, tokens: Any, keys: Any, *, nonce: str) -> Mapping[str, Any]:

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -23,6 +22,7 @@ from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.store import make_commit
+from tests.support.proxies.certificates import issue
 
 PASSWORD = "canary-77d1-scram-password"
 TOPICS = ("plan-commits", "ledger-events", "ledger-changes")
@@ -41,13 +41,17 @@ PERMISSIONS = {
 
 
 @pytest.fixture(scope="module")
-def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaSettings]:
-    """Run a broker with SCRAM, permissions and a self-signed certificate, and yield the settings of a superuser."""
-    folder = tmp_path_factory.mktemp("kafka")
-    keystore = ["-alias", "broker", "-keystore", "broker.p12", "-storepass", "changeit"]
-    subject = ["-dname", "CN=127.0.0.1", "-ext", "SAN=IP:127.0.0.1", "-ext", "BC=ca:true"]
-    for action in (["-genkeypair", "-keyalg", "RSA", *subject], ["-exportcert", "-rfc", "-file", "ca.pem"]):
-        subprocess.run(["keytool", *action, *keystore], cwd=folder, check=True, capture_output=True)
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return tmp_path_factory.mktemp("kafka")
+
+
+@pytest.fixture(scope="module")
+def secured_cluster(folder: Path) -> Iterator[KafkaCluster]:
+    """Run a broker with SCRAM, permissions and TLS.
+
+    Its certificate lacks an authority key identifier. The listener MISNAMED has a certificate for another address.
+    """
+    authority = issue(folder / "ca.pem")
     (folder / "password").write_text(f"{PASSWORD}\n")
     properties = {
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
@@ -56,20 +60,29 @@ def secured(tmp_path_factory: pytest.TempPathFactory) -> Iterator[KafkaSettings]
         "listener.name.tls.scram-sha-512.sasl.jaas.config": (
             "org.apache.kafka.common.security.scram.ScramLoginModule required;"
         ),
-        "listener.name.tls.ssl.keystore.location": str(folder / "broker.p12"),
-        "listener.name.tls.ssl.keystore.type": "PKCS12",
-        "listener.name.tls.ssl.keystore.password": "changeit",
     }
-    listeners = {"PLAINTEXT": "PLAINTEXT", "TLS": "SASL_SSL"}
+    for listener, address in (("tls", "127.0.0.1"), ("misnamed", "192.0.2.1")):
+        keystore = folder / f"{listener}.pem"
+        issue(keystore, authority, address=address)
+        keystore.write_text(keystore.with_suffix(".key").read_text() + keystore.read_text())
+        properties[f"listener.name.{listener}.ssl.keystore.location"] = str(keystore)
+        properties[f"listener.name.{listener}.ssl.keystore.type"] = "PEM"
+    listeners = {"PLAINTEXT": "PLAINTEXT", "TLS": "SASL_SSL", "MISNAMED": "SSL"}
     accounts = dict.fromkeys(["ledger", *PERMISSIONS], PASSWORD)
     with KafkaCluster(broker_jars(), folder, listeners=listeners, scram=accounts, properties=properties) as cluster:
-        yield KafkaSettings(
-            brokers=cluster.bootstrap("TLS"),
-            security_protocol="SASL_SSL",
-            username="ledger",
-            password_file=folder / "password",
-            ca_file=folder / "ca.pem",
-        )
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def secured(secured_cluster: KafkaCluster, folder: Path) -> KafkaSettings:
+    """Return the settings of a superuser."""
+    return KafkaSettings(
+        brokers=secured_cluster.bootstrap("TLS"),
+        security_protocol="SASL_SSL",
+        username="ledger",
+        password_file=folder / "password",
+        ca_file=folder / "ca.pem",
+    )
 
 
 async def grant_permissions(superuser: KafkaSettings) -> None:
@@ -132,6 +145,21 @@ async def test_wrong_password_is_reported_but_not_shown(secured: KafkaSettings) 
     with pytest.raises(UnavailableError, match="uthentication failed") as refused:
         await publish_commit(wrong, make_commit())
     assert "canary" not in str(refused.value)
+
+
+@pytest.mark.broker
+async def test_broker_without_an_authority_key_identifier_is_trusted(secured: KafkaSettings) -> None:
+    async with open_admin(secured) as admin:
+        cluster = await admin.describe_cluster()
+    assert len(cluster["brokers"]) == 1
+
+
+@pytest.mark.broker
+async def test_certificate_for_another_address_is_rejected(secured_cluster: KafkaCluster, folder: Path) -> None:
+    brokers = secured_cluster.bootstrap("MISNAMED")
+    settings = KafkaSettings(brokers=brokers, security_protocol="SSL", ca_file=folder / "ca.pem")
+    with pytest.raises(UnavailableError, match="IP address mismatch"):
+        await publish_commit(settings, make_commit())
 
 
 @pytest.mark.broker

@@ -40,7 +40,8 @@ def test_ca_file_replaces_system_store() -> None:
     assert create_tls_context(CERTIFICATE).cert_store_stats()["x509"] == 1
 
 
-def test_context_matches_standard_library_defaults() -> None:
+def test_context_matches_standard_library_defaults_except_for_checks_of_form() -> None:
     context, default = create_tls_context(CERTIFICATE), ssl.create_default_context(cafile=CERTIFICATE)
+    default.verify_flags &= ~ssl.VERIFY_X509_STRICT
     for name in ("verify_mode", "check_hostname", "verify_flags", "options", "minimum_version", "protocol"):
         assert getattr(context, name) == getattr(default, name), name

@@ -30,11 +30,10 @@ CA_KEY_USAGE = x509.KeyUsage(
 )
 
 
-def write_certificates(folder: Path, *, authority: str = "ca", client_days: int = 1, key_usage: bool = True) -> None:
+def write_certificates(folder: Path, *, authority: str = "ca", client_days: int = 1) -> None:
     """Write ``ca``, and ``server`` and ``client`` that it has signed, each as a ``.pem`` and a ``.key`` file.
 
     ``authority`` is the name in the first of them. The client's expires in ``client_days``, which can be negative.
-    Without ``key_usage``, the authority lacks that extension, which RFC 5280 requires.
     """
     keys = {name: ec.generate_private_key(ec.SECP256R1()) for name in ("ca", "server", "client")}
     now = datetime.now(UTC)
@@ -54,7 +53,7 @@ def write_certificates(folder: Path, *, authority: str = "ca", client_days: int 
         authority_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(keys["ca"].public_key())
         builder = builder.add_extension(subject_id, critical=False)
         builder = builder.add_extension(authority_id, critical=False)
-        if name == "ca" and key_usage:
+        if name == "ca":
             builder = builder.add_extension(CA_KEY_USAGE, critical=True)
         (folder / f"{name}.pem").write_bytes(builder.sign(keys["ca"], hashes.SHA256()).public_bytes(Encoding.PEM))
         (folder / f"{name}.key").write_bytes(key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()))
