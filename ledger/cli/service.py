@@ -332,7 +332,7 @@ async def _run_server(
         if tls is None and not settings.api.secure_cookies and not is_loopback(listener.getsockname()[0]):
             reporter.warning(
                 "Tokens and pages are sent unencrypted. Use `serve` with --tls-certificate and --tls-key, or set"
-                " api.secure_cookies if a proxy terminates TLS."
+                " dashboard_url to the https:// address of a proxy that terminates TLS."
             )
         if local:
             access = "can read the ledger" if read_only else "has the operator role"

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 import yaml
 
 from ledger.core.decoding import UndecodableTextError, decode_text
+from ledger.core.paths import is_folder
 from producers.documents.model import DocumentRefusedError, Location, Report
 
 MAX_EXPANSION = 5_000_000
@@ -79,12 +80,13 @@ def compute_digest(files: list[DocumentFile]) -> str:
 
 
 def _list_files(path: Path) -> list[Path]:
-    if not path.is_dir():
+    if not is_folder(path):
         return [path]
     files = []
     for child in sorted(path.iterdir()):
-        is_relevant = child.is_dir() or child.suffix.lower() in _SUFFIXES
-        if is_relevant and not child.name.startswith("."):
+        if child.name.startswith("."):
+            continue
+        if child.suffix.lower() in _SUFFIXES or is_folder(child):
             files += _list_files(child)
     return files
 

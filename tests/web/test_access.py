@@ -270,6 +270,24 @@ async def test_tls_proxy_settings_secure_the_cookie_and_host(site: Served, scena
     assert response.headers["Strict-Transport-Security"] == "max-age=600"
 
 
+@pytest.mark.parametrize(
+    ("values", "is_secure"),
+    [
+        ({"dashboard_url": "http://ledger.example.com"}, False),
+        ({"dashboard_url": "HTTPS://ledger.example.com"}, True),
+        ({"dashboard_url": "https://ledger.example.com", "api": {"session_hours": 1}}, True),
+        ({"dashboard_url": "https://ledger.example.com", "api": {"secure_cookies": False}}, False),
+    ],
+)
+async def test_cookie_is_secure_by_default_if_the_dashboard_uses_https(
+    site: Served, scenario_dsns: dict[str, str], values: dict[str, object], is_secure: bool
+) -> None:
+    settings = Settings(**values)
+    async with served(scenario_dsns, tokens=site.tokens, settings=settings) as proxied, visitor(proxied, None) as user:
+        response = await user.log_in(site.tokens[Role.READER])
+    assert ("Secure" in response.headers["set-cookie"]) is is_secure
+
+
 async def test_every_response_has_security_headers(site: Served) -> None:
     async with visitor(site, Role.READER) as user:
         for path in ("/runs", "/nothing", f"{BASE}/runs", "/healthz", "/static/dashboard.css"):

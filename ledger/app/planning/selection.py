@@ -54,6 +54,7 @@ from ledger.app.producer_backend import get_backend
 from ledger.app.settings import DestinationSettings, Settings, SyncSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
 from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.paths import exists
 from ledger.core.text import with_close_match
 from ledger.events.commit import Delivery, PlanCommit
 from producers.config.generated import DEFAULT_CONFIG_FILE
@@ -193,7 +194,7 @@ def _build_source(settings: Settings, query: SyncQuery) -> ConfigSource | Docume
         return DocumentSource(query.document, query.name)
     if query.name is not None:
         return ConfigSource(find_sync_file(settings, query.name, query.directory))
-    if query.config_file is None and not DEFAULT_CONFIG_FILE.exists():
+    if query.config_file is None and not exists(DEFAULT_CONFIG_FILE):
         known = _list_names(settings)
         advice = "pass --config-file FILE, or run `apply-ledger init`"
         if known:

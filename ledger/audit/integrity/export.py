@@ -15,6 +15,7 @@ The manifest is written last, so an incomplete export has no manifest.
 
 import asyncio
 import json
+import stat
 from collections.abc import AsyncIterator, Callable, Container, Iterator, Sequence
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
@@ -371,9 +372,10 @@ def _require_plain_files(folder: Path) -> None:
     for path in folder.rglob("*"):
         limit = _MAX_RECORD_BYTES if path.parent == folder else _MAX_PLAN_FILE_BYTES
         is_read_whole = path.name in (MANIFEST_FILE, CHECKPOINT_FILE) or path.parent.parent.name == "plans"
-        if path.is_symlink() or not (path.is_dir() or path.is_file()):
+        status = path.lstat()
+        if not (stat.S_ISDIR(status.st_mode) or stat.S_ISREG(status.st_mode)):
             fault = "is a link or a special file"
-        elif is_read_whole and path.stat().st_size > limit:
+        elif is_read_whole and status.st_size > limit:
             fault = "is too large"
         else:
             continue

@@ -18,6 +18,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from ledger.core.decoding import UndecodableTextError, read_text_file
 from ledger.core.errors import ConfigurationError, ConflictError, NotFoundError
+from ledger.core.paths import exists
 from ledger.plan.files import translate_write_errors, write_durably
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -111,14 +112,14 @@ class KeyFolder:
     def get_key(self, name: str) -> PublicKey:
         """Return one public key, or raise ``NotFoundError``."""
         path = self._get_path(name, ".pub")
-        key = _read_public_key(path) if path.exists() else None
+        key = _read_public_key(path) if exists(path) else None
         if key is None or key.name != name:  # Retiring a copied file must not delete the key that it was copied from.
             raise NotFoundError(f"There is no key named {name!r} in {self.path}.", next_action=_LIST_KEYS)
         return key
 
     def is_active(self, key: PublicKey) -> bool:
         """Return whether the folder has the private half of a key."""
-        return self._get_path(key.name, ".key").exists()
+        return exists(self._get_path(key.name, ".key"))
 
     def retire(self, key: PublicKey) -> None:
         """Delete the private half of a key. The public half stays, so that old checkpoints can still be verified."""
