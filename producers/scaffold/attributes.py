@@ -120,7 +120,8 @@ class AttributeMapper:
         if placeholder is not None:
             _add_placeholder(entry, attribute, placeholder)
         elif field and field.column:
-            entry.require(Expression.from_column(field.column))
+            if field.column.name not in entry.table.cell_transforms:  # A filter would not see that its cell is blank.
+                entry.require(Expression.from_column(field.column))
         else:
             raise UnmappableError(f"{entry.kind.kind} needs a value for {attribute.name}, and no column fits")
 

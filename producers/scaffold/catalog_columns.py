@@ -47,12 +47,6 @@ def read_catalog_headings(entry: DraftEntry, schema: Schema) -> None:
                 entry.change_column(column, fields=(*column.fields, link.name))
                 break
 
-    # NetBox's export of addresses calls the device of an interface its "Parent". In Nautobot, that is a prefix.
-    parent = _find_free_column(entry, "parent")
-    is_export = schema.is_called(kind, "ip address") and _find_free_column(entry, "assigned")
-    if parent and is_export and _may_gain(entry, "interface"):
-        entry.change_column(parent, only_field="device")
-
 
 def _list_known_columns(kind: Kind, schema: Schema) -> Iterator[tuple[Column, list[str]]]:
     """Yield each column that the catalogs have for a kind, with the names of the tables that it links to."""

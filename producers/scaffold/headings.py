@@ -86,7 +86,7 @@ def find_column(columns: Sequence[Column], words: Iterable[str]) -> Column | Non
     """Return the column whose heading is the earliest of some stems, with or without "name" after it."""
     for word in words:
         for column in columns:
-            heading = column.only_field or column.name
+            heading = column.meaning
             if word in (stem(heading), stem(" ".join(split_words(heading)).removesuffix(" name"))):
                 return column
     return None

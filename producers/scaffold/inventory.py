@@ -109,6 +109,14 @@ class Inventory:
             self._rows[endpoint] = [row for row in rows if not is_unidentifiable(row)]
         return self._rows[endpoint]
 
+    def read_original(self, endpoint: str) -> Sequence[Row]:
+        """Return the same rows as ``read``, but as the source has them, even after ``replace_rows``."""
+        return [row for row in self.read_all(endpoint) if not is_unidentifiable(row)]
+
+    def replace_rows(self, endpoint: str, rows: list[Row]) -> None:
+        """Let ``read`` return other rows, such as the plain values of an export. ``read_all`` is not affected."""
+        self._rows[endpoint] = rows
+
     def read_all(self, endpoint: str) -> Sequence[Row]:
         """Return the rows of an endpoint as a sync gets them, including the unreadable ones."""
         self.read(endpoint)

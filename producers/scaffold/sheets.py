@@ -164,7 +164,7 @@ class Sheet:
             if any(stem(synonym) in self.schema.list_kind_names(other) for other in self.schema.kinds):
                 continue  # The column is about that kind.
             for column in table.columns:
-                if stem(column.only_field or column.name) == stem(synonym):
+                if stem(column.meaning) == stem(synonym):
                     return column
         return None
 

@@ -238,12 +238,20 @@ def describe_file(inventory: Inventory, table: Table, rows: Sequence[Row], added
     columns.sort(key=lambda column: column.name != KEY_COLUMN)
     if "id" not in added and (table.for_each or not inventory.has_repeated_ids(table.endpoint)):
         columns = [column for column in columns if column.name != "id"]
-    columns = _mark_added(columns, added)
+    columns = _mark_added([_add_alias(column, table) for column in columns], added)
     if columns and columns[0].name == KEY_COLUMN and not any(column.is_name for column in columns):
         columns[0] = columns[0].model_copy(update={"fields": ("name",)})
     return table.model_copy(
         update={"columns": (*_deduplicate_field_names(columns), *_list_id_column(inventory, table))}
     )
+
+
+def _add_alias(column: Column, table: Table) -> Column:
+    if column.name not in table.aliases:
+        return column
+    alias, *fields = table.aliases[column.name]
+    changes = {"alias": alias, "fields": tuple(fields), "new_field_names": name_fields(alias, Catalog().prefix)}
+    return column.model_copy(update=changes)
 
 
 def _mark_added(columns: Sequence[Column], added: Mapping[str, str]) -> list[Column]:

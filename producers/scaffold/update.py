@@ -239,7 +239,7 @@ class _ConfigurationMerge(_Merge):
                 label = f"The transform {column} of {place}"
                 self._merge_values(label, ours[column], before.get(column, {}), transform, ["expression"])
             # An earlier release gave a result the name of its column. The field also works without that transform.
-            elif _is_read(current, column) and column.startswith(("infrahub_", "qualified_")):
+            elif _is_read(current, column) and (column.startswith(("infrahub_", "qualified_")) or column not in before):
                 self._append(current, "transforms", transform, before="fields")
         unused = [item for column, item in before.items() if column not in theirs and not _is_read(current, column)]
         _remove_items(current, "transforms", unused)

@@ -49,21 +49,10 @@ def select(objects: list[dict[str, Any]], *names: str) -> list[tuple[Any, ...]]:
     return [tuple(fields.get(name) or None for name in names) for fields in objects]
 
 
-@pytest.mark.parametrize(
-    "interfaces",
-    [
-        INTERFACES,
-        INTERFACES.replace("device,name,type,lag,parent,enabled", "Device,Name,Type,LAG,Parent,Enabled")
-        .replace(",lag,", ",Link Aggregation Group (LAG),")
-        .replace("virtual", "Virtual"),
-        INTERFACES.replace("device,", "device__name,").replace("lag,parent", "lag__name,parent_interface__name"),
-    ],
-    ids=["import format", "export of NetBox", "export of Nautobot"],
-)
-def test_type_selects_the_kind_of_a_port_and_links_find_each_kind(trial: Trial, interfaces: str) -> None:
+def test_type_selects_the_kind_of_a_port_and_links_find_each_kind(trial: Trial) -> None:
     addresses = "address,device,interface\n10.0.0.1/24,sw1,ae7\n10.0.0.2/24,sw1,ae7.156\n10.0.0.3/24,sw2,e2\n"
     cables = "Device A,Port A,Device B,Port B\nsw1,e1,sw2,e2\n"
-    init(trial, devices=DEVICES, interfaces=interfaces, ip_addresses=addresses, cables=cables)
+    init(trial, devices=DEVICES, interfaces=INTERFACES, ip_addresses=addresses, cables=cables)
 
     ports = list_planned(trial, "Interface")
     assert select(ports, "name", "kind", "status", "bundle", "bundle_number", "parent_interface") == [

@@ -283,3 +283,31 @@ tables:
                       peers: [dcim.interfaces, dcim.front-ports, dcim.rear-ports, dcim.console-ports, dcim.power-ports,
                               dcim.console-server-ports, dcim.power-outlets, dcim.power-feeds,
                               circuits.circuit-terminations]}}
+
+# The CSV exports spell a link as the fields that identify its peer, such as location__name and location__parent__name.
+exports:
+  blanks: [NoObject, "NULL"]
+  aliases:
+    location__name: [site]
+    device_type__model: [device type]
+    device_type__manufacturer__name: [manufacturer]
+    parent__namespace__name: [namespace]
+  places: {location__name: location__parent__name}
+  files:
+    locations:
+      headings: [[name, location_type__name, status__name]]
+      location_type: location_type__name
+      places: {name: parent__name}
+      misleading: [parent__name]  # It does not tell a region from a site.
+    racks:
+      headings: [[name, facility_id, u_height, location__name]]
+      qualified: {current: ["location__name ~ '/' ~ $name"]}
+    interfaces:
+      headings: [[name, device__name, enabled, status__name]]
+      misleading: [status__name]  # As from the server, the status of a port says whether it is enabled.
+    cables:
+      headings: [[termination_a_type, termination_a_id, termination_b_id, status__name]]
+      cells: {terminations: "[termination_a_id, termination_b_id]"}
+      aliases: {terminations: [terminations, connected endpoints, endpoints, ends]}
+    objects:  # Any other export.
+      headings: [[natural_slug, object_type], [status__name]]

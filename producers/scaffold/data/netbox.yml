@@ -364,3 +364,53 @@ tables:
                                          dcim.power-feeds, circuits.circuit-terminations]}},
        a_terminations: {<<: *ends, fields: [a_end, side_a, endpoint_a, interface_a]},
        b_terminations: {<<: *ends, fields: [b_end, side_b, endpoint_b, interface_b, z_end, side_z]}}
+
+# The CSV exports have the text of the web page. The headings below are the default view, which "All Data" includes.
+exports:
+  misleading: [Devices, Interfaces, Racks, Prefixes, VLANs, Circuits, VMs, Children]  # These are counts.
+  files:
+    sites:
+      headings: [[Name, Status, Facility, Region, Group, Tenant, Description]]
+    racks:
+      headings: [[Name, Site, Status, Facility ID, Height, Devices, Space]]
+      suffixed_name: &suffixed ".+ [(].+[)]$"  # With its facility ID.
+      qualified: {current: ["Site ~ '/' ~ $name"]}
+      cells: {Height: "($cell | string).removesuffix('U')"}
+    devices:
+      headings: [[Name, Status, Tenant, Site, Location, Rack, Role, Manufacturer, Type, IP Address]]
+      suffixed_name: *suffixed  # With its asset tag.
+      cells:
+        Name: >-
+          '' if $cell == 'Unnamed device' else $cell | replace('&lt;', '<') | replace('&gt;', '>')
+          | replace('&quot;', '"') | replace('&#x27;', "'") | replace('&amp;', '&')
+      links: {Rack: {to: racks, within: Site}}
+    interfaces:
+      headings: [[Name, Device, Label, Enabled, Type, Description]]
+      suffixed_name: *suffixed  # With its label.
+      aliases: {Primary MAC: [mac address]}
+      misleading: [MAC Addresses, IP Addresses]  # A port can have several MACs, and an address here lacks its VRF.
+      links: {Device: {to: devices}, VRF: {to: vrfs}}
+    vrfs:
+      suffixed_name: ".+ [(][^ ]+:[0-9]+[)]$"  # With its route distinguisher.
+      has_global_names: true
+    prefixes:
+      headings: [[Prefix, Status, Children, VRF, Utilization]]
+      links: {VRF: {to: vrfs}}
+    ip addresses:
+      headings: [[IP Address, VRF, Assigned]]
+      aliases: {Parent: [device]}
+      links: {VRF: {to: vrfs}, Parent: {to: devices}, Interface: {to: interfaces, within: Parent}}
+    cables:
+      headings: [[ID, Label, Termination A, Termination B, Status, Type]]
+      aliases: {Color Name: [color]}
+      misleading: [Color]  # It has a code such as #f44336.
+      cells:
+        Type: >-
+          {'Direct Attach Copper (Active)': 'dac-active', 'Direct Attach Copper (Passive)': 'dac-passive',
+          'Active Optical Cabling (AOC)': 'aoc'}.get($cell, $cell) | replace('Multimode Fiber', 'mmf')
+          | replace('Single-mode Fiber', 'smf') | replace(' (', '_') | replace(')', '')
+      links:
+        Device A: {to: devices}
+        Device B: {to: devices}
+        Termination A: {to: interfaces, within: Device A}
+        Termination B: {to: interfaces, within: Device B}
