@@ -41,16 +41,6 @@ def prepare_for_duplicates(entries: Sequence[DraftEntry], mapping: CompiledMappi
             field.qualify = chooser.choose(named, field, spellings, set(names)).value if spellings else True
 
 
-def qualify_exported_names(entries: Sequence[DraftEntry], mapping: CompiledMapping) -> None:
-    """Let the racks of an export repeat their names in other sites, which is no mistake as it may be in a sheet."""
-    for entry in entries:
-        for field in entry.fields.values() if entry.table.qualified and not entry.is_derived else ():
-            name = _find_name_column(entry, field)
-            is_unique = any(not key.scope for key in list_name_keys(mapping, entry.kind.kind, field.name))
-            if name and is_unique and (spellings := list_spellings(entry.table.qualified, name, entry.rows)):
-                field.qualify = spellings[0].value
-
-
 def _is_keyed_by_address(entry: DraftEntry) -> bool:
     attributes = [entry.kind.attributes[name] for name in entry.identifiers if name in entry.kind.attributes]
     if not any(attribute.kind in _ADDRESS_KINDS for attribute in attributes):

@@ -34,8 +34,10 @@ from producers.scaffold.catalog import (
     stem,
 )
 from producers.scaffold.draft import DraftEntry, Expression, Row
+from producers.scaffold.headings import list_named_kinds
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import split_words
+from producers.scaffold.schema import Schema
 
 _LINK_SUFFIX = "__name"
 _OTHER_FILES = ""
@@ -60,7 +62,7 @@ class _Export:
         return [str(row.get(heading, "")) for row in self.rows]
 
 
-def read_exports(inventory: Inventory, tables: Sequence[Table]) -> list[Table]:
+def read_exports(inventory: Inventory, tables: Sequence[Table], schema: Schema) -> list[Table]:
     """Return the tables of files with the spelling of each export, and let the inventory give its plain values."""
     exports = list(filter(None, (_recognise(inventory, table) for table in tables)))
     own_names = _list_own_names(inventory, tables, exports) if exports else {}
@@ -69,6 +71,9 @@ def read_exports(inventory: Inventory, tables: Sequence[Table]) -> list[Table]:
         expressions = _build_expressions(export, exports, own_names)
         blanks = export.format.blanks
         transforms = {heading: _read_blanks(heading, blanks) for heading in export.headings if blanks} | expressions
+        qualified = _qualify_names(export, exports, transforms, schema)
+        expressions |= qualified
+        transforms = qualified | transforms | qualified  # They come first, to read their scope as it was exported.
         if _is_mapped_as_text(export.table, transforms):
             continue
         inventory.replace_rows(export.table.endpoint, _build_plain_rows(export, expressions))
@@ -76,7 +81,6 @@ def read_exports(inventory: Inventory, tables: Sequence[Table]) -> list[Table]:
             "cell_transforms": transforms,
             "blanks": blanks,
             "aliases": _build_aliases(export),
-            "qualified": export.file.qualified,
         }
         described[export.table] = export.table.model_copy(update=changes | _select_sites(export, exports))
     return [described.get(table, table) for table in tables]
@@ -118,7 +122,7 @@ def _list_mapped_columns(entry: EntryTable) -> set[str]:
 def _build_aliases(export: _Export) -> dict[str, tuple[str, ...]]:
     """Return the names that some headings stand for. A misleading heading gets a name that no field has."""
     aliases = {}
-    for heading in export.headings:
+    for heading in (*export.headings, *export.file.cells):
         if heading in (*export.format.misleading, *export.file.misleading):
             aliases[heading] = (f"{export.source} {heading}",)
         elif names := export.file.aliases.get(heading) or export.format.aliases.get(heading):
@@ -173,7 +177,7 @@ def _build_expressions(
         if _list_columns(expression).issubset(export.headings):
             expressions[heading] = expression
     for heading, link in export.file.links.items():
-        if heading in export.headings:
+        if heading in export.headings and export.format.files[link.to].suffixed_name:
             whole_names = own_names[link.to] | own_names[_OTHER_FILES]
             expressions[heading] = _strip_suffix(export, heading, exports, whole_names)
     for heading, parent in _list_places(export):
@@ -241,6 +245,43 @@ def _find_written_expression(table: Table, heading: str) -> str | None:
             if transform.field == heading:
                 return transform.expression.removeprefix("{{ ").removesuffix(" }}")
     return None
+
+
+def _qualify_names(
+    export: _Export, exports: Sequence[_Export], transforms: Mapping[str, str], schema: Schema
+) -> dict[str, str]:
+    """Return the Jinja that gives "Oslo/R1" for a rack and its links, if the schema forbids an R1 in each site.
+
+    The setting ``qualify`` would not do, because the links of another file do not follow it.
+    """
+    expressions = {}
+    for owner in exports:
+        if owner.source != export.source or not (repeated := _list_clashing_names(owner, schema)):
+            continue
+        columns = [(heading, link.within) for heading, link in export.file.links.items() if link.to == owner.name]
+        if owner is export and owner.file.scoped_name:
+            columns.append(owner.file.scoped_name)
+        for heading, scope in columns:
+            if heading in export.headings and scope in export.headings:
+                name = f"({transforms[heading]})" if heading in transforms else heading
+                expressions[heading] = f"{scope} ~ '/' ~ {name} if {name} in {repeated!r} else {name}"
+    return expressions
+
+
+def _list_clashing_names(export: _Export, schema: Schema) -> list[str]:
+    """Return the names that an export repeats in several scopes, if its kind needs unique names."""
+    if export.file.scoped_name is None:
+        return []
+    keys = []
+    for kind in list_named_kinds(export.name, schema)[:1]:
+        for owner in filter(None, map(schema.parsed.kinds.get, (kind.kind, *kind.inherit_from))):
+            keys += [[path.field for path in key] for key in (owner.human_friendly_id, *owner.uniqueness_constraints)]
+    if ["name"] not in keys:
+        return []
+    scopes_by_name = defaultdict(set)
+    for name, scope in zip(*map(export.list_cells, export.file.scoped_name), strict=True):
+        scopes_by_name[name].add(scope)
+    return sorted(name for name, scopes in scopes_by_name.items() if len(scopes) > 1)
 
 
 def _list_places(export: _Export) -> Iterator[tuple[str, str]]:

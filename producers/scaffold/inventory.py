@@ -117,6 +117,11 @@ class Inventory:
         """Let ``read`` return other rows, such as the plain values of an export. ``read_all`` is not affected."""
         self._rows[endpoint] = rows
 
+    def read_all_replaced(self, endpoint: str) -> Sequence[Row]:
+        """Return the rows of ``read``, with the unreadable rows of ``read_all`` in their places."""
+        readable = iter(self.read(endpoint))
+        return [row if is_unidentifiable(row) else next(readable) for row in self.read_all(endpoint)]
+
     def read_all(self, endpoint: str) -> Sequence[Row]:
         """Return the rows of an endpoint as a sync gets them, including the unreadable ones."""
         self.read(endpoint)

@@ -375,7 +375,9 @@ def _collect_rows(
             added.append(known.setdefault(key, _SourceRow(row, is_outside_query)))
         return added
 
-    mapped = {entry.endpoint: add(entry.endpoint, inventory.read_all(entry.endpoint)) for entry in mapping.entries}
+    # An export's NoObject is no value that could be lost, so its plain rows count.
+    endpoints = dict.fromkeys(entry.endpoint for entry in mapping.entries)
+    mapped = {endpoint: add(endpoint, inventory.read_all_replaced(endpoint)) for endpoint in endpoints}
     for record in records:  # Planning may have cleared a record's own id, but not its number.
         mapped[record.entry.endpoint][record.row_number - 1].records.append(record)
 

@@ -88,6 +88,8 @@ def _guess_nouns(inventory: Inventory, endpoint: str) -> tuple[str, ...]:
     words: list[str] = []
     for part in reversed(remove_unnamed_sheet(endpoint).split("/")):  # A sheet's name comes before its workbook's.
         words = [word for word in split_words(part) if word not in vocabulary.file_words and not word.isdigit()]
+        if words[1:] and words[-1] == "data":  # As in Nautobot's ``nautobot_rack_data``.
+            words.pop()
         if words:
             break
     if words:

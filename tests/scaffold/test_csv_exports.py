@@ -101,6 +101,32 @@ def test_exports_of_netbox_arrive_as_netbox_has_them(trial: Trial, sandbox: Runn
     assert len(sandbox.journal.entries()) == writes
 
 
+def test_exports_of_nautobot_arrive_as_nautobot_has_them(trial: Trial, sandbox: RunningSandbox) -> None:
+    shutil.copytree(EXPORTS / "nautobot", trial.folder / "export")
+    report = trial.run("init", "export")
+    sync(trial)
+
+    assert "platform__name (1)" not in report  # NoObject is not a lost value.
+    assert read(sandbox, "LocationSite", "status") == {"Oslo": "active", "Riga": "planned"}
+    assert read(sandbox, "LocationRack", "height") == {"Oslo/R1": 48, "Riga/R1": 12}
+    assert read(sandbox, "DcimDevice", "location") == {"R&D-sw1": "Oslo/R1", "sw2": "Riga"}
+    assert read(sandbox, "DcimDevice", "platform") == {"R&D-sw1": "ios", "sw2": None}
+    assert read(sandbox, "InterfacePhysical", "bundle")["R&D-sw1/e1"] == "R&D-sw1/ae7"
+    assert read(sandbox, "InterfacePhysical", "status")["R&D-sw1/e2"] == "disabled"
+    assert read(sandbox, "InterfaceVirtual", "parent_interface") == {"R&D-sw1/ae7.156": "R&D-sw1/ae7"}
+    assert read(sandbox, "IpamIPAddress", "status") == {
+        "198.51.100.1/24/default": "active",
+        "198.51.100.1/24/Blue": "reserved",
+    }
+    assert read(sandbox, "DcimCable", "connected_endpoints") == {"C1": "R&D-sw1/e1 + sw2/eth0"}
+    assert "Nothing is new." in trial.run("init", "--update")
+
+    # NULL is a blank, which clears the source's own value, and does not mean "unknown".
+    edit(trial, "nautobot_device_data", ",SN1,NULL,10,", ",SN1,NULL,NULL,")
+    sync(trial)
+    assert read(sandbox, "DcimDevice", "position")["R&D-sw1"] is None
+
+
 def test_export_is_recognised_by_its_headings_under_any_name(trial: Trial) -> None:
     init(trial, racks=(EXPORTS / "netbox/netbox_racks.csv").read_text(encoding="utf-8"))
     assert trial.list_creates("LocationRack")["R&1"]["height"] == 48

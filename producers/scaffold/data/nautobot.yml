@@ -301,13 +301,17 @@ exports:
       misleading: [parent__name]  # It does not tell a region from a site.
     racks:
       headings: [[name, facility_id, u_height, location__name]]
-      qualified: {current: ["location__name ~ '/' ~ $name"]}
+      scoped_name: [name, location__name]
+    devices:
+      headings: [[name, device_type__model, status__name]]
+      links: {rack__name: {to: racks, within: location__name}}
     interfaces:
       headings: [[name, device__name, enabled, status__name]]
       misleading: [status__name]  # As from the server, the status of a port says whether it is enabled.
     cables:
       headings: [[termination_a_type, termination_a_id, termination_b_id, status__name]]
       cells: {terminations: "[termination_a_id, termination_b_id]"}
-      aliases: {terminations: [terminations, connected endpoints, endpoints, ends]}
+      aliases: {terminations: [terminations, connected endpoints, endpoints, ends], type: [cable type, type]}
+      misleading: [cable_type__name]  # It is the layout of a breakout cable.
     objects:  # Any other export.
       headings: [[natural_slug, object_type], [status__name]]

@@ -374,7 +374,7 @@ exports:
     racks:
       headings: [[Name, Site, Status, Facility ID, Height, Devices, Space]]
       suffixed_name: &suffixed ".+ [(].+[)]$"  # With its facility ID.
-      qualified: {current: ["Site ~ '/' ~ $name"]}
+      scoped_name: [Name, Site]
       cells: {Height: "($cell | string).removesuffix('U')"}
     devices:
       headings: [[Name, Status, Tenant, Site, Location, Rack, Role, Manufacturer, Type, IP Address]]
