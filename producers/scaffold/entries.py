@@ -20,6 +20,7 @@ from producers.scaffold.cables import map_cable, require_ends
 from producers.scaffold.catalog import Table
 from producers.scaffold.catalog_columns import map_catalog_columns, read_catalog_headings
 from producers.scaffold.draft import DraftEntry, UnmappableError, has_data
+from producers.scaffold.exports import map_peer_numbers
 from producers.scaffold.file_columns import map_matching_columns, remove_prefixes
 from producers.scaffold.headings import read_headings
 from producers.scaffold.inventory import Inventory
@@ -210,6 +211,7 @@ def draft_entries(inventory: Inventory, pairs: Sequence[Pair], schema: Schema, *
             if inventory.has_files:
                 map_matching_columns(entry, attributes)
                 map_catalog_columns(entry, derived, attributes)
+                map_peer_numbers(entry, derived, schema)
             if pair.table.port_types:  # The entry for physical ports has derived the peers from all the rows.
                 derived = [peers for peers in derived if not any(map(peers.repeats, entries))]
             if not pair.table.for_each and inventory.has_repeated_ids(pair.table.endpoint):

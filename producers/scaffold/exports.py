@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from string import Template
 from typing import Any
 
+from ledger.core.attribute_kinds import ValueType
 from producers.config.markers import MARKERS_SETTING, Markers
 from producers.config.model import EntryTable, FilterTable, TransformTable
 from producers.config.transforms import UNAMBIGUOUS_ROW_VARIABLE, find_column_paths, is_variable, matches_pattern
@@ -33,11 +34,11 @@ from producers.scaffold.catalog import (
     load_vocabulary,
     stem,
 )
-from producers.scaffold.draft import DraftEntry, Expression, Row
+from producers.scaffold.draft import DraftEntry, Expression, Field, Row
 from producers.scaffold.headings import list_named_kinds
 from producers.scaffold.inventory import Inventory
 from producers.scaffold.naming import split_words
-from producers.scaffold.schema import Schema
+from producers.scaffold.schema import Schema, list_writable_attributes
 
 _LINK_SUFFIX = "__name"
 _OTHER_FILES = ""
@@ -80,6 +81,7 @@ def read_exports(inventory: Inventory, tables: Sequence[Table], schema: Schema) 
         changes = {
             "cell_transforms": transforms,
             "blanks": blanks,
+            "peer_numbers": export.file.peer_numbers,
             "aliases": _build_aliases(export),
         }
         described[export.table] = export.table.model_copy(update=changes | _select_sites(export, exports))
@@ -121,7 +123,7 @@ def _list_mapped_columns(entry: EntryTable) -> set[str]:
 
 def _build_aliases(export: _Export) -> dict[str, tuple[str, ...]]:
     """Return the names that some headings stand for. A misleading heading gets a name that no field has."""
-    aliases = {}
+    aliases: dict[str, tuple[str, ...]] = {}
     for heading in (*export.headings, *export.file.cells):
         if heading in (*export.format.misleading, *export.file.misleading):
             aliases[heading] = (f"{export.source} {heading}",)
@@ -228,7 +230,7 @@ def _group_links(peer_file: str, pattern: str, exports: Sequence[_Export]) -> di
 def _list_own_names(inventory: Inventory, tables: Sequence[Table], exports: Sequence[_Export]) -> dict[str, set[str]]:
     """Return the names that really end with parentheses, by the export that lists their objects."""
     by_table = {export.table: export for export in exports}
-    names = defaultdict(set)
+    names: dict[str, set[str]] = defaultdict(set)
     for table in tables:
         export = by_table.get(table)
         for heading in ("Name", "name"):
@@ -321,6 +323,21 @@ def _list_columns(expression: object) -> set[str]:
 
 
 # The mapping
+
+
+def map_peer_numbers(entry: DraftEntry, derived: Sequence[DraftEntry], schema: Schema) -> None:
+    """Give the derived peers the numbers that an export repeats in each row, such as the height of a device's type."""
+    for column in entry.table.columns:
+        if column.name not in entry.table.peer_numbers:
+            continue
+        noun, unit = entry.table.peer_numbers[column.name]
+        for peers in derived:
+            for name in list_writable_attributes(peers.kind) if schema.is_called(peers.kind, noun) else ():
+                is_number = peers.kind.attributes[name].traits.type is ValueType.NUMBER
+                has_unit = schema.list_units(peers.kind, name) <= {unit}
+                if is_number and has_unit and schema.is_named_after(column, peers.kind, name):
+                    peers.fields[name] = Field(name, Expression.from_column(column), column)
+                    entry.change_column(column, derived=True)
 
 
 def list_cell_transforms(entry: DraftEntry) -> dict[str, str]:

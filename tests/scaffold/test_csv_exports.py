@@ -78,6 +78,7 @@ def test_exports_of_netbox_arrive_as_netbox_has_them(trial: Trial, sandbox: Runn
     assert "DcimDevice (netbox_devices row 7) has an incomplete key" in output
     assert read(sandbox, "DcimDevice", "description")["R&D-sw2"] == "a <b> &amp; c"  # Only names are escaped.
     assert read(sandbox, "LocationRack", "height") == {"Comms closet": 12, "R&1": 48}
+    assert read(sandbox, "DcimDeviceType", "height")["X&100"] == 2
     assert read(sandbox, "InterfacePhysical", "mtu")["R&D-sw2/e&1"] == 9000
     assert read(sandbox, "InterfacePhysical", "mac_address")["Ada's AP/eth0"] == "00:00:5E:00:53:77"
     assert read(sandbox, "InterfaceLag", "bundle_number")["R&D-sw2/ae7"] == 7

@@ -383,6 +383,8 @@ exports:
         Name: >-
           '' if $cell == 'Unnamed device' else $cell | replace('&lt;', '<') | replace('&gt;', '>')
           | replace('&quot;', '"') | replace('&#x27;', "'") | replace('&amp;', '&')
+        U Height: "$cell | float | round(0, 'ceil') | int if $cell else ''"  # Infrahub stores only whole numbers.
+      peer_numbers: {U Height: [device type, U]}
       links: {Rack: {to: racks, within: Site}}
     interfaces:
       headings: [[Name, Device, Label, Enabled, Type, Description]]
