@@ -113,7 +113,7 @@ def test_exports_of_nautobot_arrive_as_nautobot_has_them(trial: Trial, sandbox: 
     assert read(sandbox, "DcimDevice", "location") == {"R&D-sw1": "Oslo/R1", "sw2": "Riga"}
     assert read(sandbox, "DcimDevice", "platform") == {"R&D-sw1": "ios", "sw2": None}
     assert read(sandbox, "InterfacePhysical", "bundle")["R&D-sw1/e1"] == "R&D-sw1/ae7"
-    assert read(sandbox, "InterfacePhysical", "status")["R&D-sw1/e2"] == "disabled"
+    assert read(sandbox, "InterfacePhysical", "status")["sw2/eth1"] == "maintenance"
     assert read(sandbox, "InterfaceVirtual", "parent_interface") == {"R&D-sw1/ae7.156": "R&D-sw1/ae7"}
     assert read(sandbox, "IpamIPAddress", "status") == {
         "198.51.100.1/24/default": "active",

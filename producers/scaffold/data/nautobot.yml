@@ -305,9 +305,6 @@ exports:
     devices:
       headings: [[name, device_type__model, status__name]]
       links: {rack__name: {to: racks, within: location__name}}
-    interfaces:
-      headings: [[name, device__name, enabled, status__name]]
-      misleading: [status__name]  # As from the server, the status of a port says whether it is enabled.
     cables:
       headings: [[termination_a_type, termination_a_id, termination_b_id, status__name]]
       cells: {terminations: "[termination_a_id, termination_b_id]"}
