@@ -265,6 +265,8 @@ def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequen
         )
         if not entry.is_update_only:
             read_catalog_headings(entry, schema)
+            for condition in _build_filters(pair, pairs):
+                entry.add_filter(condition)
         return entry
     entry = DraftEntry(pair.table, pair.kind, inventory.read(pair.table.endpoint))
     if inventory.has_files:

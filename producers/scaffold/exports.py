@@ -80,6 +80,7 @@ def read_exports(inventory: Inventory, tables: Sequence[Table], schema: Schema) 
         inventory.replace_rows(export.table.endpoint, _build_plain_rows(export, expressions))
         changes = {
             "cell_transforms": transforms,
+            "misleading": (*export.format.misleading, *export.file.misleading),
             "blanks": blanks,
             "peer_numbers": export.file.peer_numbers,
             "aliases": _build_aliases(export),
@@ -122,12 +123,10 @@ def _list_mapped_columns(entry: EntryTable) -> set[str]:
 
 
 def _build_aliases(export: _Export) -> dict[str, tuple[str, ...]]:
-    """Return the names that some headings stand for. A misleading heading gets a name that no field has."""
+    """Return the names that some headings stand for."""
     aliases: dict[str, tuple[str, ...]] = {}
     for heading in (*export.headings, *export.file.cells):
-        if heading in (*export.format.misleading, *export.file.misleading):
-            aliases[heading] = (f"{export.source} {heading}",)
-        elif names := export.file.aliases.get(heading) or export.format.aliases.get(heading):
+        if names := export.file.aliases.get(heading) or export.format.aliases.get(heading):
             aliases[heading] = names
         elif heading.endswith(_LINK_SUFFIX) and heading.count("__") == 1:
             aliases[heading] = (heading.removesuffix(_LINK_SUFFIX),)

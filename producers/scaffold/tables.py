@@ -240,7 +240,7 @@ def describe_file(inventory: Inventory, table: Table, rows: Sequence[Row], added
     columns.sort(key=lambda column: column.name != KEY_COLUMN)
     if "id" not in added and (table.for_each or not inventory.has_repeated_ids(table.endpoint)):
         columns = [column for column in columns if column.name != "id"]
-    columns = _mark_added([_add_alias(column, table) for column in columns], added)
+    columns = _mark_added([_add_alias(column, table) for column in columns], added, table.misleading)
     if columns and columns[0].name == KEY_COLUMN and not any(column.is_name for column in columns):
         columns[0] = columns[0].model_copy(update={"fields": ("name",)})
     return table.model_copy(
@@ -256,11 +256,13 @@ def _add_alias(column: Column, table: Table) -> Column:
     return column.model_copy(update=changes)
 
 
-def _mark_added(columns: Sequence[Column], added: Mapping[str, str]) -> list[Column]:
+def _mark_added(columns: Sequence[Column], added: Mapping[str, str], misleading: Container[str]) -> list[Column]:
     named_fields = {stem(added[column.name]) for column in columns if added.get(column.name)}
     marked = []
     for column in columns:
         field = added.get(column.name, "")
+        if not field and column.name in misleading:
+            field = column.new_field_names[-1]
         if not field and not named_fields.isdisjoint(column.list_names()):
             field = column.new_field_names[-1]  # The user has given the field of its name to another column.
         changes = {

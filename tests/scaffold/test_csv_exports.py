@@ -127,6 +127,14 @@ def test_exports_of_nautobot_arrive_as_nautobot_has_them(trial: Trial, sandbox: 
     sync(trial)
     assert read(sandbox, "DcimDevice", "position")["R&D-sw1"] is None
 
+    # A new mapping for the existing objects makes no site of a region, and no label of a cable's display text.
+    for name in ("config.yml", "config.init.lock"):
+        (trial.folder / name).unlink()
+    trial.run("init", "export", "--name", "export", "--create")
+    writes = len(sandbox.journal.entries())
+    sync(trial)
+    assert len(sandbox.journal.entries()) == writes
+
 
 def test_export_is_recognised_by_its_headings_under_any_name(trial: Trial) -> None:
     init(trial, racks=(EXPORTS / "netbox/netbox_racks.csv").read_text(encoding="utf-8"))

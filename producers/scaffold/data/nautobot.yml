@@ -292,6 +292,7 @@ exports:
     device_type__model: [device type]
     device_type__manufacturer__name: [manufacturer]
     parent__namespace__name: [namespace]
+  misleading: [display, natural_slug]  # These are never blank, and must not pass for a name or a label.
   places: {location__name: location__parent__name}
   files:
     locations:
