@@ -34,6 +34,10 @@ class SourceUnreadableError(PlanningError):
     status: int | None = None
 
 
+class OutdatedFileError(PlanningError):
+    """A source file is older than its `max_age`. This is a problem of the sync, which still runs."""
+
+
 class SyncBusyError(ApplyLedgerError):
     """Another process is already planning this sync."""
 

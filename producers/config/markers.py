@@ -5,9 +5,12 @@ text of each cell are also removed.
 
 For example, with ``na_values: [TBD]``, the row ``{"Name": "sw1 ", "Rack": "tbd"}`` describes the device sw1 and leaves
 its rack unchanged.
+
+The marker ``---`` stands for any number of dashes. With it, a sheet's row of nothing but dashes is no data.
 """
 
 import copy
+import re
 from collections.abc import Iterable, Mapping
 from typing import Any
 
@@ -15,6 +18,12 @@ from producers.config.paths import ColumnPath, find_keys
 
 MARKERS_SETTING = "na_values"
 FILE_SOURCES = ("csv", "json", "jsonl", "xlsx", "yaml")
+
+_ANY_DASHES = "---"
+_DASH = r"\-\u2010-\u2015\u2212\u2500"
+_DASHES = re.compile(rf"[{_DASH}][{_DASH} ]*")
+_RULE = re.compile(rf"[ :+|]*[{_DASH}][{_DASH} :+|]*")
+"""What people and tools draw across a table, such as ``-----+----``."""
 
 
 class Markers:
@@ -24,7 +33,14 @@ class Markers:
         self._folded = frozenset(map(fold_cell, texts)) - {""}  # A blank clears a value, so it is never a marker.
 
     def __contains__(self, value: object) -> bool:
-        return isinstance(value, str | int | float) and not isinstance(value, bool) and fold_cell(value) in self._folded
+        if not isinstance(value, str | int | float) or isinstance(value, bool):
+            return False
+        text = fold_cell(value)
+        return text in self._folded or (_ANY_DASHES in self._folded and _DASHES.fullmatch(text) is not None)
+
+    def is_row_of_dashes(self, cells: Iterable[str]) -> bool:
+        """Return whether a sheet's row only separates other rows, and the markers say that dashes are no data."""
+        return _ANY_DASHES in self._folded and _RULE.fullmatch("".join(cell.strip() for cell in cells)) is not None
 
 
 def fold_cell(value: Any) -> str:

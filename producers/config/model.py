@@ -54,6 +54,14 @@ _UPDATE_ONLY_FLAGS = frozenset({"SKIP_UNMATCHED_SRC", "SKIP_UNMATCHED_BOTH"})
 _SECONDS_PER_UNIT = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 
 
+def parse_period(value: object) -> int:
+    """Return the seconds of a period such as ``7d``, or raise ``ValueError`` with a clause that says what it needs."""
+    match = re.fullmatch(r"([0-9]{1,12}) ?([smhdw])", value) if isinstance(value, str) else None
+    if match is None:
+        raise ValueError("it needs a whole number and a unit (s, m for minutes, h, d or w), such as 7d")
+    return int(match[1]) * _SECONDS_PER_UNIT[match[2]]
+
+
 class ConfigTable(BaseModel):
     """Base class of the tables in a configuration file. Values are never coerced."""
 
@@ -180,10 +188,7 @@ class SyncConfiguration(ConfigTable):
     @field_validator("prune_after", mode="before")
     @classmethod
     def _parse_period(cls, value: Any) -> int:
-        match = re.fullmatch(r"([0-9]{1,12}) ?([smhdw])", value) if isinstance(value, str) else None
-        if match is None:
-            raise ValueError("it needs a whole number and a unit (s, m for minutes, h, d or w), such as 7d")
-        seconds = int(match[1]) * _SECONDS_PER_UNIT[match[2]]
+        seconds = parse_period(value)
         if seconds > MAX_PRUNE_AFTER:
             raise ValueError(f"it must be at most {MAX_PRUNE_AFTER // 86400}d")
         return seconds

@@ -37,9 +37,11 @@ class FileRow(dict[str, Any]):
     Attributes:
         sheet_row: The number that a spreadsheet program shows beside the row, if it is from a CSV file or a workbook.
             This counts the header, titles and blank rows. It is only for messages, and never identifies the row.
+        renamed_columns: The columns of the row's sheet that are not named like their heading, because headings repeat.
     """
 
     sheet_row: int | None = None
+    renamed_columns: Collection[str] = ()
 
 
 class PartialRow(FileRow):

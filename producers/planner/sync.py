@@ -20,6 +20,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.canonical import config_version
 from ledger.plan.coverage import Providers
 from ledger.plan.errors import SchemaMismatchError
+from ledger.plan.report import Problem
 from producers.config.extension import SchemaExtension
 from producers.config.model import IncrementalTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import expand_variables
@@ -59,6 +60,7 @@ from producers.sources import Source, close_source, get_location, open_configure
 from producers.sources.cache import CachingSource
 from producers.sources.context import InfrahubConnector, SourceContext
 from producers.sources.custom_fields import select_custom_fields
+from producers.sources.files import FileSource
 from producers.sources.rest import LoggedSource, RestSource
 
 _MAX_EXAMPLES = 3
@@ -171,7 +173,8 @@ async def _plan(
         if context.sync.track_renames:
             run.warnings += check_missing_ids(context, extracted.records, extracted.without_id)
         decided = await decide_plan(context, extracted.records, request, run.reporter, lineage=lineage)
-        decided = replace(decided, problems=[*schema_problems, *decided.problems])
+        age_problems = await run.reporter.run_in_thread(_check_age, source, mapping, request.clock())
+        decided = replace(decided, problems=[*schema_problems, *age_problems, *decided.problems])
         source_snapshot = await run.reporter.run_in_thread(snapshots.close)
 
     mapping_version = _compute_mapping_version(loaded, in_use.waiting)
@@ -227,6 +230,12 @@ def _require_same_address(
             f"but {loaded.config.name} has been syncing from {replaced.location}.",
             next_action=f"unset {replaced.variable}. If the server has moved, change the url in {loaded.path.name}",
         )
+
+
+def _check_age(source: Source, mapping: CompiledMapping, now: datetime) -> list[Problem]:
+    if not isinstance(source, FileSource):
+        return []
+    return source.check_age({entry.endpoint for entry in mapping.entries}, now)
 
 
 def _warn_about_passwords(context: PlanningContext, extracted: SourceSide, matches: Matches) -> list[str]:

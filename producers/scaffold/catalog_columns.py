@@ -131,7 +131,7 @@ def _map_status(entry: DraftEntry, flag: Column, known: Column, name: str, mappe
         entry.doubts[flag.name] = f"it matches {name}, which has no choices for enabled and disabled ports"
     elif words and words.isdisjoint(BOOLEANS):
         entry.doubts[flag.name] = f"it matches {name}, but its values are not true or false"
-    elif words or not entry.present.get(name):
+    else:
         value = Expression(f"omit if {cell} in ['', none] else {cell}")
         entry.fields[name] = Field(name, value, flag, values=dict(zip(BOOLEANS, statuses, strict=True)))
 
@@ -146,7 +146,10 @@ def _link_within_device(entry: DraftEntry, link: Relationship, schema: Schema) -
     has_whole_keys = field.reference_by or any("__" in str(name) for name in cell.evaluate(entry.rows))
     if has_whole_keys or len(key) != 2 or any(list_key_fields(peer) != key for peer in peers):
         return
-    if _may_gain(entry, link.name) or field.column.only_field:
+    if entry.table.for_each:  # Its device is the row around it, which has no name that an expression could read.
+        entry.doubts[field.column.name] = f"it matches {link.name}, which init only maps in a file of ports"
+        del entry.fields[link.name]
+    elif _may_gain(entry, link.name) or field.column.only_field:
         host = Expression(f"{entry.fields[host_link.name].value} if {cell} else none")
         value = Expression.from_parts([host if name == host_link.name else cell for name in key])
         entry.fields[link.name] = Field(link.name, value, field.column, reference=link.peer)

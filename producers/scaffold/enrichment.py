@@ -33,6 +33,7 @@ from producers.scaffold.draft import DraftEntry, Expression, Field, Row
 from producers.scaffold.existing import ExistingObjects, Keys, Match, Target, is_label, is_most, read_text
 from producers.scaffold.headings import find_host_link, find_kind_of_file, list_kind_words, list_named_kinds
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.nested_items import find_item_kind
 from producers.scaffold.schema import SYSTEM_GENERICS, Schema
 from producers.scaffold.tables import describe_file, list_items, list_nested_tables
 
@@ -328,13 +329,14 @@ class EnrichmentFinder:
 
     def _start_new_items(self, items: _Layout, hosts: Match, paired: Kind | None) -> DraftEntry | None:
         """Return the entry for items of which none exists, if their kind is identified within such a host."""
-        for kind in [paired] if paired else list_named_kinds(items.table.name, self._schema):
-            entry = DraftEntry(items.table, kind, items.rows)
-            for name, link in kind.relationships.items():
-                if name in entry.key_fields and hosts.kinds[0] in self._schema.parsed.concrete_kinds(link.peer):
-                    _add_identifier(entry, _link_to_parent(hosts, link, by_name=False))
-                    return entry
-        return None
+        kinds = [paired] if paired else list_named_kinds(items.table.name, self._schema)
+        found = find_item_kind(kinds, hosts.kinds[0], self._schema)
+        if found is None:
+            return None
+        kind, link = found
+        entry = DraftEntry(items.table, kind, items.rows)
+        _add_identifier(entry, _link_to_parent(hosts, link, by_name=False))
+        return entry
 
     def _start_entries(self, layout: _Layout, match: Match, *parent: Field, creates: bool) -> list[DraftEntry]:
         """Return an entry for each kind that the rows match. With ``creates``, return only the most frequent kind's."""

@@ -12,7 +12,7 @@ Suppose that ``london_ports.csv`` has the headings ``Switch, Port, Port Descript
 from collections.abc import Iterable, Sequence
 
 from ledger.core.schema import Kind, Relationship
-from producers.config.paths import KEY_COLUMN
+from producers.config.paths import KEY_COLUMN, VALUE_COLUMN
 from producers.scaffold.catalog import Column, Table, find_synonyms, list_nouns, load_vocabulary, stem
 from producers.scaffold.draft import DraftEntry
 from producers.scaffold.naming import make_singular, split_words
@@ -104,6 +104,8 @@ def read_headings(entry: DraftEntry, schema: Schema) -> None:
     if len(attributes) == 1:
         is_child = host_link is not None or bool(entry.table.for_each)
         _assign_column(entry, schema, attributes[0], [*words, *port_words] if is_child else words)
+        if entry.table.for_each and [column.name for column in entry.table.columns] == [VALUE_COLUMN]:
+            _assign_column(entry, schema, attributes[0], [stem(VALUE_COLUMN)])  # The items are plain names.
     for link in list_writable_relationships(kind):
         if stem(link.name) in port_words:
             _assign_column(entry, schema, link.name, port_words)

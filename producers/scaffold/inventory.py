@@ -6,12 +6,13 @@ from contextlib import suppress
 from functools import cache, cached_property
 
 from ledger.core.errors import ConfigurationError
+from ledger.core.text import escape_text
 from producers.config.markers import trim_cells
 from producers.config.paths import is_unidentifiable
 from producers.errors import SourceUnreadableError
 from producers.planner.extract.references import format_row_id
 from producers.scaffold.catalog import Catalog
-from producers.scaffold.draft import Row, has_data
+from producers.scaffold.draft import Row, has_data, list_renamed_columns
 from producers.scaffold.openapi import ApiDescription
 from producers.sources import Source
 from producers.sources.files import CsvSource, FileSource
@@ -189,8 +190,12 @@ class Inventory:
         return next(iter(self._source.rows(endpoint)), {})
 
     def list_warnings(self) -> list[str]:
-        """Return a sentence for each thing that has not been read, apart from the ``unreadable`` endpoints."""
+        """Return a sentence for each sheet with repeated headings, and each thing that is unread but readable."""
         warnings = []
+        for endpoint, rows in self._rows.items():
+            if renamed := list_renamed_columns(rows):
+                names = ", ".join(renamed)
+                warnings.append(escape_text(f"'{endpoint}' repeats its headings, so those columns are called {names}."))
         unread = [endpoint for endpoint in self._endpoints if endpoint not in self._rows]
         if secrets := list(filter(self.catalog.is_secret_endpoint, unread)):
             warnings.append(f"Not counted, because their names suggest secrets: {', '.join(secrets)}.")

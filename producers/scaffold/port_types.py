@@ -36,15 +36,18 @@ def add_pairs(pairs: Sequence[Pair], inventory: Inventory, schema: Schema) -> li
         result.append(pair)
         table, column = pair.table, _find_type_column(pair.table)
         is_port = schema.is_called(pair.kind, "physical interface") and find_host_link(pair.kind, schema)
-        if column is None or not is_port or table.for_each or pair.kind.kind in only_updated:
+        items = pair.found if table.for_each else None
+        has_existing_items = items is not None and bool(items.rows_by_node)  # Each keeps the kind that it has.
+        if column is None or not is_port or has_existing_items or pair.kind.kind in only_updated:
             continue
-        has_types = bool(list_filled_rows(column, inventory.read(table.endpoint)))
-        is_mapped = bool(table.written or table.edited)
+        has_types = bool(list_filled_rows(column, items.rows if items else inventory.read(table.endpoint)))
+        known = [entry for entry in (*table.written, *table.edited) if entry.for_each or not table.for_each]
         for name, types in _list_types_by_kind(pair.kind, schema).items():
-            is_wanted = any(entry.name == name for entry in table.written) if is_mapped else has_types
+            is_wanted = any(entry.name == name for entry in table.written) if known else has_types
             if is_wanted and name not in only_updated:  # One sync cannot both create a kind and only update it.
                 part = table.model_copy(update={"port_types": tuple(types)})
-                result.append(Pair(part, schema.parsed.kinds[name], is_settled=True))
+                found = replace(items, table=part) if items else None
+                result.append(Pair(part, schema.parsed.kinds[name], is_settled=True, found=found))
     return result
 
 

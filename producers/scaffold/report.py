@@ -34,6 +34,7 @@ from producers.planner.request import PlanOptions
 from producers.scaffold.completeness import Completeness, CompletenessCounter, Share
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
+from producers.scaffold.item_counts import HAS_NO_ENTRY, HAS_PROBLEM, IS_FILTERED, ItemCounter, ItemCounts
 from producers.sources.context import find_entry_paths
 
 _MAX_NAMED_ENDPOINTS = 10  # A token that may view only the synced types is denied about 100 endpoints of NetBox.
@@ -73,7 +74,8 @@ class MappingReport:
 
     Attributes:
         objects: How many objects the source describes, and how many of them Infrahub has or would get. Rows that merge
-            count once. The rows that ``update_only`` entries find no object for do not count.
+            count once. The rows that ``update_only`` entries find no object for do not count. In a file, the items of
+            a nested table are objects too.
         completeness: The same for their values and links.
         created: The number of objects that a sync would create now. Unlike ``objects``, it includes those without a
             row of their own, such as a site that only a column of the devices names.
@@ -250,7 +252,8 @@ def build_report(
     objects = Share()
     rows_by_object: dict[Hashable, list[tuple[str, _SourceRow]]] = defaultdict(list)
     left_out: dict[str, dict[str, int]] = defaultdict(Counter)
-    for name, rows in sorted(_collect_rows(inventory, mapping, [*records, *sync.unreadable_rows]).items()):
+    rows_by_name = _collect_rows(inventory, mapping, [*records, *sync.unreadable_rows])
+    for name, rows in sorted(rows_by_name.items()):
         unselected = reasons.get(name) or _explain_unselected(config, inventory, name, extracted.exclusions)
         # Nautobot's other roles are not lost if only those of devices are mapped. They arrive as choices or text.
         is_inventory = inventory.has_files or inventory.catalog.is_inventory(name)
@@ -271,6 +274,8 @@ def build_report(
             elif not item.records or not all(record.entry.update_only for record in item.records):  # See ``matches``.
                 left_out[reason][name] += 1
 
+    _count_items(config, inventory, rows_by_name, computed).add_to(objects, left_out, counter.completeness)
+
     read_columns = _list_read_columns(config)
     return MappingReport(
         objects=objects,
@@ -290,6 +295,23 @@ def build_report(
         filled_fields=_list_filled_fields(mapping, computed),
         failed=_list_failed(mapping, computed),
     )
+
+
+def _count_items(
+    config: SyncConfiguration,
+    inventory: Inventory,
+    rows_by_name: Mapping[str, Collection[_SourceRow]],
+    computed: ComputedPlan,
+) -> ItemCounts:
+    counts = ItemCounts()
+    if not inventory.has_files or inventory.yields_text:
+        return counts
+    for name, source_rows in sorted(rows_by_name.items()):
+        entries = [entry for entry in config.schema_mapping if inventory.find_name(entry.mapping or "") == name]
+        records = [record for item in source_rows for record in item.records]
+        if rows := [item.row for item in source_rows if not _is_without_object(item, computed)]:
+            ItemCounter(counts, inventory, name, entries, records, computed, config.markers).count(rows)
+    return counts
 
 
 def _list_read_columns(config: SyncConfiguration) -> set[str]:
@@ -334,9 +356,9 @@ def _explain_unselected(
     endpoints = {entry.mapping for entry in entries}
     for row in exclusions.list_families():
         if row.ancestor is not None and row.entry.endpoint in endpoints:
-            return "a filter excludes them or their parents"
+            return IS_FILTERED
     columns = sorted({condition.field for entry in entries for condition in entry.filters})
-    return f"a filter on {' or '.join(columns)} excludes them" if columns else "the mapping has no entry for them"
+    return f"a filter on {' or '.join(columns)} excludes them" if columns else HAS_NO_ENTRY
 
 
 def _build_context(
@@ -470,7 +492,7 @@ def _explain_absence(
     if item.is_outside_query:
         return "the endpoint's query excludes them"
     if any(map(computed.problems.is_skipped, records)):
-        return "of the problems below"
+        return HAS_PROBLEM
     is_placeholder_only = all(record.entry.is_constant for record in records)
     return unselected if is_placeholder_only else None
 

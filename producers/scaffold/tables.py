@@ -354,8 +354,13 @@ def list_nested_tables(table: Table, rows: Sequence[Row]) -> list[Table]:
     nested = Table(name=table.name, endpoint=table.endpoint, written=table.written, edited=table.edited)
     if _are_tables(rows) and KEY_COLUMN in rows[0]:
         return [nested.model_copy(update={"for_each": WHOLE_ROW})]
-    paths = [column.name for column in table.columns if column.type == "json"]
+    paths = [column.name for column in table.columns if column.type == "json" or _lists_ports(column)]
     return [nested.model_copy(update={"name": name_object(path), "for_each": path}) for path in paths]
+
+
+def _lists_ports(column: Column) -> bool:
+    """Return whether a column is a list of plain names that are objects, as in ``interfaces: [e1, e2]``."""
+    return column.many and stem(name_object(column.name)) in (stem("interface"), stem("port")) and column.type == "text"
 
 
 def list_items(rows: Sequence[Row], for_each: str) -> tuple[list[Row], list[int]]:

@@ -166,7 +166,7 @@ def test_sheet_fills_a_field_that_netbox_leaves_empty(trial: Trial) -> None:
     assert read_values(sandbox, "AcmeDevice", "asset_tag") == {"sw1": "A-7"}
 
 
-def test_empty_column_is_not_mapped_to_a_field_that_has_values(trial: Trial) -> None:
+def test_empty_column_is_mapped_to_a_field_that_has_values_and_erases_none(trial: Trial) -> None:
     device = row("dcim.devices", 1, "sw1", asset_tag=None, serial="", mtu=None)
     texts = [attribute(name, optional=True) for name in ("asset_tag", "serial")]
     sandbox = trial.serve_kinds(kind("Device", *texts, attribute("mtu", "Number", optional=True, default_value=1500)))
@@ -177,10 +177,8 @@ def test_empty_column_is_not_mapped_to_a_field_that_has_values(trial: Trial) -> 
     trial.run("init")
     trial.run("sync", "--yes")
 
-    assert read_fields(trial, "AcmeDevice") == {"name", "serial", "mtu"}
+    assert read_fields(trial, "AcmeDevice") == {"name", "asset_tag", "serial", "mtu"}
     assert read_values(sandbox, "AcmeDevice", "asset_tag") == {"sw1": "A-7"}
-    device["asset_tag"] = "A-7"
-    assert read_advice(trial) == "asset_tag of dcim.devices ('sw1', id 1)"
 
 
 @pytest.mark.parametrize(("is_earlier", "added"), [(True, {"serial"}), (False, {"serial", "asset_tag"})])

@@ -37,7 +37,6 @@ def list_hosts(**columns: Any) -> list[dict[str, Any]]:
     [
         ({"version": "17.10"}, "version"),
         ({"psu": {"description": "AC"}}, "psu.description"),
-        ({"type": None}, "type  (because it has no value, and Infrahub has values for type)"),
         ({"memory": None}, "memory  (because it may not use the same unit as memory_gb)"),
         ({"status": 1}, "status  (because its values do not suit status)"),
         ({"status": "online"}, "status  (because its values do not suit status)"),
@@ -352,8 +351,8 @@ def test_unknown_word_is_a_problem_instead_of_the_default(trial: Trial, known: s
     output = init(trial, "devices.csv", f"Name,Status\nsw1,In Service\nsw1,In Service\nsw2,In Service\n{known}")
 
     assert ("1 of 3 objects" if known else "0 of 2 objects") in output
-    assert '`values: {"In Service": CHOICE}`' in " ".join(output.split())
-    (trial.folder / "config.yml").write_text(trial.read().replace("values: {", "values: {In Service: planned, "))
+    assert 'add `"In Service": CHOICE` to the values' in " ".join(output.split())
+    (trial.folder / "config.yml").write_text(trial.read().replace("values: {", 'values: {"In Service": planned, '))
     assert "Nothing is new." in trial.run("init", "--update")
     assert {fields["status"] for fields in trial.list_creates("AcmeDevice").values()} == {"planned"}
 

@@ -71,6 +71,10 @@ class Translation:
     def __contains__(self, value: object) -> bool:
         return not isinstance(value, list | Mapping) and fold_cell(value) in self._folded
 
+    def has_result(self, value: object) -> bool:
+        """Return whether some key is translated to a value."""
+        return value in self._exact.values()
+
     def apply(self, value: Any) -> Any:
         """Return the translation of a value, or of each item of a list. Other values pass through."""
         if isinstance(value, list):

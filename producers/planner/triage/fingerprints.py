@@ -19,11 +19,13 @@ from ledger.core.connection_settings import ConnectionSettings
 from ledger.core.text import format_sources
 from ledger.plan.canonical import config_version
 from ledger.plan.holds import Hold
+from producers.config.markers import FILE_SOURCES
 from producers.config.model import EntryTable, LoadedConfiguration, SyncConfiguration
 from producers.config.settings import find_secret_settings, list_secrets
 from producers.planner.extract.mapping import CompiledMapping, format_row_set
 from producers.planner.model import Matches, PlanningContext
 from producers.planner.request import LedgerState
+from producers.sources.files.age import MAX_AGE_SETTING
 from producers.sources.http import PAGING_SETTINGS
 
 LIST_FILTER_FINGERPRINT = {"reach of the filters": "lists"}
@@ -132,6 +134,8 @@ def compute_fingerprints(
     """
     config = loaded.config
     address = _select_address_settings(settings)
+    if config.source.name in FILE_SOURCES:  # An old file is still read. A plug-in's setting may mean anything.
+        address.pop(MAX_AGE_SETTING, None)
     if "directory" in address:
         # Exports often arrive in dated folders, which each run names with --source-setting or a variable. They are
         # still the same source, so only an edit of the file is a new address.

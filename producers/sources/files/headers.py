@@ -13,15 +13,17 @@ columns also looks like a title, and the first data row could then be mistaken f
 
 The line below the titles is therefore accepted as the header only with further evidence. Either the line contains
 column names that the mapping reads, or its cells look clearly different from the values below them.
+
+A header that repeats its headings can have a row of group headings directly above it (see ``column_names``).
 """
 
 import re
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from itertools import pairwise
 from typing import Any, NamedTuple
 
 from producers.config.paths import FileRow, PartialRow, is_nested_name
+from producers.sources.files.column_names import find_repeated, name_by_group, name_by_number, repeats_an_end
 from producers.sources.files.directory import build_file_error
 
 SAMPLE_LINES = 50
@@ -48,8 +50,30 @@ class Line(NamedTuple):
         """The cells that are filled, without surrounding spaces."""
         return [cell.strip() for cell in self.cells if cell.strip()]
 
+    @property
+    def headings(self) -> list[str]:
+        """All cells, without surrounding spaces."""
+        return [cell.strip() for cell in self.cells]
 
-def find_header(lines: Sequence[Line], mapped: Set[str], name: str) -> Line:
+
+class Header(NamedTuple):
+    """A line with the name that each of its columns has as a header.
+
+    Attributes:
+        has_groups: Whether the line above it has group headings, and so is neither a title nor the header.
+    """
+
+    line: Line
+    names: Sequence[str]
+    has_groups: bool = False
+
+    @property
+    def renamed_columns(self) -> list[str]:
+        """The names that differ from their heading."""
+        return [name for name, heading in zip(self.names, self.line.headings, strict=True) if heading not in ("", name)]
+
+
+def find_header(lines: Sequence[Line], mapped: Set[str], name: str) -> Header:
     """Return the header among the first lines of the table ``name``. ``mapped`` has the columns of the mapping.
 
     Raises:
@@ -57,28 +81,50 @@ def find_header(lines: Sequence[Line], mapped: Set[str], name: str) -> Line:
     """
     if not lines:
         raise build_file_error(name, "the header is missing")
-    matches = [_count_mapped(line, mapped) for line in lines]
+    candidates = [_name_columns(line, above, mapped) for line, above in zip(lines, [None, *lines], strict=False)]
+    matches = [_count_mapped({*header.names, *header.line.texts}, mapped) for header in candidates]
     index = matches.index(max(matches))
     is_mapped = matches[index] >= (2 if index else 1)  # One value of a row may equal a column's name by chance.
     if not is_mapped:
         index = _count_titles(lines, width=_measure_width(lines))
-    header = lines[index]
+        if index + 1 < len(lines) and _is_below_groups(candidates[index + 1], lines[index], lines[index + 2 :]):
+            index += 1
+    header = candidates[index]
     if index == 0:
         return header
 
-    has_only_titles_above = _count_titles(lines, width=len(header.texts)) == index
-    rows = select_rows(lines, header, name)
-    if has_only_titles_above and (matches[index] or _stands_out(header, lines[index - 1], rows)):
+    titles = _count_titles(lines, width=len(list(filter(None, header.names))))
+    has_only_titles_above = titles == index or (header.has_groups and titles == index - 1)
+    rows = select_rows(lines, header.line, name)
+    if has_only_titles_above and (matches[index] or _stands_out(header.line, lines[index - 1], rows)):
         return header
     raise build_file_error(
         name,
-        f"it is not clear whether the header is line {lines[0].number} or line {header.number}",
+        f"it is not clear whether the header is line {lines[0].number} or line {header.line.number}",
         "remove the lines above the header, and give each column a name",
     )
 
 
-def _count_mapped(line: Line, mapped: Set[str]) -> int:
-    return sum(text in mapped or text.partition(".")[0] in mapped for text in set(line.texts))
+def _name_columns(line: Line, above: Line | None, mapped: Set[str]) -> Header:
+    """Return a line as a header. A mapping that reads numbered names keeps them if group headings are added."""
+    headings = line.headings
+    numbered = name_by_number(headings) if repeats_an_end(headings) else headings
+    if above is None or above.sheet_row + 1 != line.sheet_row:
+        return Header(line, numbered)
+    grouped = name_by_group(headings, above.headings)
+    if grouped is None:
+        return Header(line, numbered)
+    reads_numbers = _count_mapped(numbered, mapped) > _count_mapped(grouped, mapped)
+    return Header(line, numbered if reads_numbers else grouped, has_groups=True)
+
+
+def _is_below_groups(header: Header, above: Line, rows: Iterable[Line]) -> bool:
+    """Return whether a line is the header, although the line above it has too many cells for a title."""
+    return header.has_groups and repeats_an_end(header.line.headings) and _stands_out(header.line, above, rows)
+
+
+def _count_mapped(names: Iterable[str], mapped: Set[str]) -> int:
+    return sum(name in mapped or name.partition(".")[0] in mapped for name in set(names))
 
 
 def _measure_width(lines: Sequence[Line]) -> int:
@@ -193,19 +239,22 @@ def _resembles_header(texts: Mapping[str, int], names: Mapping[str, int]) -> boo
     return len(shared) > max(1, len(names) / 2) and next(iter(names)) in shared
 
 
-def parse_header(header: Line, name: str) -> list[list[str]]:
+def parse_header(header: Header, mapped: Set[str], name: str) -> list[list[str]]:
     """Return the keys under which a row has each column.
 
     Raises:
-        SourceUnreadableError: Two columns have the same name.
+        SourceUnreadableError: Two columns have the same name, or the mapping reads a heading that is repeated.
     """
-    counts = Counter(header.texts)
-    names = [cell.strip() for cell in header.cells]
-    for number, column in enumerate(names, start=1):
-        if counts[column] > 1:
-            problem = f"the name of column {number} appears in line {header.number} more than once"
+    headings = header.line.headings
+    ambiguous = find_repeated(header.names)
+    for heading in find_repeated(headings):
+        if heading in mapped or (is_nested_name(heading) and heading.partition(".")[0] in mapped):
+            ambiguous.add(heading)
+    for number, heading in enumerate(headings, start=1):
+        if heading in ambiguous:
+            problem = f"the name of column {number} appears in line {header.line.number} more than once"
             raise build_file_error(name, problem, "give each column a name of its own")
-    return [_split_column(column, names) for column in names]
+    return [_split_column(column, header.names) for column in header.names]
 
 
 def _split_column(name: str, names: Sequence[str]) -> list[str]:

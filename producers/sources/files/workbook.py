@@ -12,6 +12,7 @@ low-level sheet parser, because the usual worksheet objects have two problems:
 import re
 import sys
 import warnings
+from collections.abc import Iterator
 from copy import copy
 from dataclasses import dataclass
 from datetime import date, datetime, time, timedelta
@@ -22,9 +23,12 @@ from typing import Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
 from openpyxl.cell.read_only import ReadOnlyCell
+from openpyxl.packaging.relationship import get_dependents, get_rels_path
 from openpyxl.reader.excel import ExcelReader
 from openpyxl.styles.numbers import STRIP_RE, is_datetime
+from openpyxl.utils.cell import range_boundaries
 from openpyxl.worksheet._reader import FORMULA_TAG, VALUE_TAG, WorkSheetParser
+from openpyxl.xml.functions import fromstring
 
 from producers.errors import SourceUnreadableError
 from producers.sources.files.directory import build_file_error, build_os_error
@@ -50,10 +54,12 @@ class Sheet:
     Attributes:
         rows: The rows that are not blank, in the order of their numbers from 1.
         merged_ranges: The left column, top row, right column and bottom row of each merged cell.
+        totals_rows: The rows in which a table declares its totals. ``rows`` lacks the cells of those totals.
     """
 
     rows: dict[int, Cells]
     merged_ranges: list[tuple[int, int, int, int]]
+    totals_rows: set[int]
     is_visible: bool
 
 
@@ -123,7 +129,28 @@ def _read_sheet(worksheet: Any, path: Path, *, is_calculated: bool) -> Sheet:
                 if text is None or text.strip():
                     rows.setdefault(number, {})[cell["column"]] = text
     merged = [cell.bounds for cell in parser.merged_cells.mergeCell] if parser.merged_cells else []
-    return Sheet(dict(sorted(rows.items())), merged, is_visible=worksheet.sheet_state == "visible")
+    totals_rows = set()
+    for number, columns in _iter_totals(worksheet):
+        totals_rows.add(number)
+        # The cells beside a table stay, because they may be a row of a longer table.
+        if beside := {column: text for column, text in rows.pop(number, {}).items() if column not in columns}:
+            rows[number] = beside
+    return Sheet(dict(sorted(rows.items())), merged, totals_rows, is_visible=worksheet.sheet_state == "visible")
+
+
+def _iter_totals(worksheet: Any) -> Iterator[tuple[int, range]]:
+    """Yield the number and the columns of the last row of each table for which Excel's "Total Row" is switched on."""
+    archive = worksheet.parent._archive
+    parts = archive.NameToInfo
+    links_path = get_rels_path(worksheet._worksheet_path)
+    if links_path not in parts:
+        return
+    tables = {link.target for link in get_dependents(archive, links_path) if link.Type.endswith("/table")}
+    for part in tables & parts.keys():
+        table = fromstring(archive.read(part))
+        if int(table.get("totalsRowCount", "0")):
+            left, _, right, bottom = map(int, filter(None, range_boundaries(table.get("ref"))))
+            yield bottom, range(left, right + 1)
 
 
 class _SheetParser(WorkSheetParser):

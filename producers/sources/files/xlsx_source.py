@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from ledger.core.text import escape_text
+from producers.config.markers import Markers
 from producers.errors import SourceUnreadableError
 from producers.sources.files.directory import FileSource, build_file_error
 from producers.sources.files.headers import SAMPLE_LINES, Line, build_row, find_header, parse_header, select_rows
@@ -43,7 +44,7 @@ class XlsxSource(FileSource):
         return endpoints
 
     def rows(self, endpoint: str) -> Iterator[Mapping[str, Any]]:
-        """Yield the rows below the header of a sheet, skipping blank ones and those that repeat the header.
+        """Yield the rows below the header of a sheet, skipping blank ones, repeated headers and declared totals.
 
         Raises:
             SourceUnreadableError: The workbook is missing or invalid, or lacks the sheet or its header.
@@ -54,7 +55,8 @@ class XlsxSource(FileSource):
         if name not in sheets:
             known = ", ".join(escape_text(f"{path.stem}/{other}") for other in sheets)
             raise build_file_error(path.name, f"it has no sheet {name!r}", f"restore the sheet, or map one of {known}")
-        yield from _read_table(sheets[name], f"the sheet {name} of {path.name}", self._find_mapped_columns(endpoint))
+        mapped = self._find_mapped_columns(endpoint)
+        yield from _read_table(sheets[name], f"the sheet {name} of {path.name}", mapped, self._markers)
 
     def _list_candidates(self, endpoint: str) -> list[Path]:
         return super()._list_candidates(endpoint.rsplit("/", 1)[0])
@@ -72,27 +74,33 @@ class XlsxSource(FileSource):
         return self._workbooks[path]
 
 
-def _read_table(sheet: Sheet, name: str, mapped: Set[str]) -> Iterator[Mapping[str, Any]]:
+def _read_table(sheet: Sheet, name: str, mapped: Set[str], markers: Markers) -> Iterator[Mapping[str, Any]]:
     columns = sorted({column for cells in sheet.rows.values() for column in cells})
     if len(columns) * len(sheet.rows) > _MAX_CELLS:
         raise build_file_error(name, f"it has more than {_MAX_CELLS:,} cells", "split it, or export it as CSV")
-    sample = [line for line in islice(_iter_lines(sheet, columns), SAMPLE_LINES) if line.texts]
+    sample = [line for line in islice(_iter_lines(sheet, columns, markers), SAMPLE_LINES) if line.texts]
     header = find_header(sample, mapped, name)
-    keys = parse_header(header, name)
+    keys = parse_header(header, mapped, name)
+    renamed_columns = header.renamed_columns
 
-    covered = _find_covered_cells(sheet, columns, header, name)
-    for line in select_rows(_iter_lines(sheet, columns), header, name):
+    covered = _find_covered_cells(sheet, columns, header.line, name)
+    for line in select_rows(_iter_lines(sheet, columns, markers), header.line, name):
         cells = sheet.rows[line.number] | covered.get(line.number, {})
         row = build_row(keys, [cells.get(column, "") for column in columns])
         row.pop("", None)  # Notes beside the table.
+        if line.number in sheet.totals_rows and not any(row.values()):  # Only a note stood beside the totals.
+            continue
         row.sheet_row = line.number
+        row.renamed_columns = renamed_columns
         yield row
 
 
-def _iter_lines(sheet: Sheet, columns: Sequence[int]) -> Iterator[Line]:
+def _iter_lines(sheet: Sheet, columns: Sequence[int], markers: Markers) -> Iterator[Line]:
     """Yield the rows of a sheet with a blank for each unknown value."""
     for number, cells in sheet.rows.items():
-        yield Line(number, [cells.get(column) or "" for column in columns], sheet_row=number)
+        texts = [cells.get(column) or "" for column in columns]
+        if None in cells.values() or not markers.is_row_of_dashes(texts):  # An unknown value may be a name.
+            yield Line(number, texts, sheet_row=number)
 
 
 def _find_covered_cells(sheet: Sheet, columns: Sequence[int], header: Line, name: str) -> dict[int, Cells]:
