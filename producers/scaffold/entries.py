@@ -263,6 +263,7 @@ def _start_entry(inventory: Inventory, schema: Schema, pair: Pair, pairs: Sequen
         entry = replace(
             found, kind=pair.kind, fields=fields, filters=[*found.filters], comments=[], doubts={**found.doubts}
         )
+        entry.unmapped, entry.warnings = [], []
         if not entry.is_update_only:
             read_catalog_headings(entry, schema)
             for condition in _build_filters(pair, pairs):

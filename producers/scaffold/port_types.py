@@ -9,7 +9,8 @@ if no row has that type yet. All the entries are drafted from all the rows, so t
 finished entries get the filters that divide the rows.
 
 A row with a blank type could describe a port of any kind. Every entry therefore selects that row, and fails for it. If
-the entry for LAGs excluded the row instead, clearing a cell would delete the LAG.
+the entry for LAGs excluded the row instead, clearing a cell would delete the LAG. The exception is a list inside
+devices that gives only some ports a type, as people write YAML. Its other ports are physical.
 """
 
 from collections.abc import Sequence
@@ -73,6 +74,17 @@ def _list_types_by_kind(physical: Kind, schema: Schema) -> dict[str, list[str]]:
     return types
 
 
+def _needs_type(physical: DraftEntry, column: Column) -> bool:
+    """Return whether a blank type is a problem. An update keeps the meaning that the mapping has."""
+    table = physical.table
+    if not table.for_each:
+        return True
+    conditions = [condition for entry in table.written if entry.for_each for condition in entry.filters]
+    if selections := [condition.value for condition in conditions if condition.operation == "in"]:
+        return any(isinstance(values, list) and None in values for values in selections)
+    return len(list_filled_rows(column, physical.rows)) == len(physical.rows)
+
+
 def divide_rows(entries: Sequence[DraftEntry]) -> None:
     """Give the finished entries of each sheet of typed interfaces their filters, and make a blank type a problem."""
     for physical in entries:
@@ -82,15 +94,18 @@ def divide_rows(entries: Sequence[DraftEntry]) -> None:
         if not others or column is None or physical is not parts[0]:
             continue
         cell = Expression.from_column(column)
+        needs_type = _needs_type(physical, column)
+        blanks = ["", None] if needs_type else []
         taken = [spelling for entry in others for spelling in entry.table.port_types]
         physical.add_filter(FilterTable(field=cell.text, operation="not in", value=taken))
         for entry in others:
-            entry.add_filter(FilterTable(field=cell.text, operation="in", value=[*entry.table.port_types, "", None]))
+            entry.add_filter(FilterTable(field=cell.text, operation="in", value=[*entry.table.port_types, *blanks]))
 
         for entry in parts:
             key = entry.fields[next(name for name in entry.identifiers if name in entry.kind.attributes)]
             comment = f"A row with a blank {column.name} is a problem, because its kind is unknown."
-            entry.fields[key.name] = replace(key, required_cell=cell, comments=[*key.comments, comment])
+            if needs_type:
+                entry.fields[key.name] = replace(key, required_cell=cell, comments=[*key.comments, comment])
             entry.kind_column = column.name
         # One list of unmapped columns serves the whole file.
         for entry in others:

@@ -46,9 +46,10 @@ def test_ports_can_be_keyed_or_plain_names(trial: Trial, first_ports: Any, secon
     assert trial.list_creates("InterfacePhysical").keys() == {"e1", "e2"}
 
 
-def test_type_of_a_nested_port_selects_its_kind(trial: Trial) -> None:
+@pytest.mark.parametrize("physical_type", [{"type": "1000base-t"}, {}])
+def test_type_of_a_nested_port_selects_its_kind(trial: Trial, physical_type: dict[str, str]) -> None:
     trial.serve_schema(load_library())
-    ports = [{"name": "ae0", "type": "lag"}, {"name": "e1", "type": "1000base-t", "lag": "ae0"}]
+    ports = [{"name": "ae0", "type": "lag"}, {"name": "e1", "lag": "ae0", **physical_type}]
     init(trial, "devices.json", list_devices(ports, [{"name": "lo0", "type": "virtual"}]))
 
     planned = {(item.kind, item.payload["name"]) for item in trial.plan() if item.kind.startswith("Interface")}

@@ -23,7 +23,7 @@ from typing import Any
 from zipfile import ZIP_DEFLATED, ZIP_STORED, BadZipFile, ZipFile
 
 from openpyxl.cell.read_only import ReadOnlyCell
-from openpyxl.packaging.relationship import get_dependents, get_rels_path
+from openpyxl.packaging.relationship import get_dependents
 from openpyxl.reader.excel import ExcelReader
 from openpyxl.styles.numbers import STRIP_RE, is_datetime
 from openpyxl.utils.cell import range_boundaries
@@ -142,7 +142,8 @@ def _iter_totals(worksheet: Any) -> Iterator[tuple[int, range]]:
     """Yield the number and the columns of the last row of each table for which Excel's "Total Row" is switched on."""
     archive = worksheet.parent._archive
     parts = archive.NameToInfo
-    links_path = get_rels_path(worksheet._worksheet_path)
+    folder, _, name = worksheet._worksheet_path.rpartition("/")
+    links_path = f"{folder}/_rels/{name}.rels"
     if links_path not in parts:
         return
     tables = {link.target for link in get_dependents(archive, links_path) if link.Type.endswith("/table")}
