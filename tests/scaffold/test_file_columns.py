@@ -328,7 +328,7 @@ def test_export_without_a_converted_column_erases_nothing(trial: Trial, cli_data
     assert "has stopped supplying" in output
 
 
-def test_columns_without_a_value_are_mapped_to_empty_fields(trial: Trial) -> None:
+def test_columns_without_a_value_are_mapped_unless_they_may_be_secret(trial: Trial) -> None:
     texts = [attribute(name, optional=True) for name in ("serial", "description", "community")]
     link = relationship("platform", "AcmePlatform", "platform")
     sandbox = trial.serve_kinds(kind("Platform"), kind("Device", *texts, dropdown("status", "active"), link))
@@ -338,7 +338,8 @@ def test_columns_without_a_value_are_mapped_to_empty_fields(trial: Trial) -> Non
     init(trial, "devices.csv", f"{header}sw1,,TBD,TBD,,\nsw2,N/A,,,,\n")
     (trial.folder / "second/devices.csv").write_text(f"{header}sw1,A1,Active,ios,a,sesame\n")
 
-    assert trial.list_creates("AcmeDevice") == {"sw1": {"serial": "A1", "status": "active", "platform": "ios"}}
+    expected = {"serial": "A1", "status": "active", "platform": "ios", "description": "a"}
+    assert trial.list_creates("AcmeDevice") == {"sw1": expected}
 
 
 @pytest.mark.parametrize("is_enum", [False, True])
