@@ -39,7 +39,7 @@ pytestmark = pytest.mark.rules("G8", "G9")
 OPERATIONAL = {
     "api_token", "detail", "event_kind", "finished_branch", "intake_refusal", "last_pass", "receiver", "relay",
     "installation", "lost_head", "missed_nodes", "open_loss", "schedule", "schema_migration", "sync_failure", "upload",
-    "upload_commit", "worker", "known_sync", "sync",
+    "upload_commit", "worker", "known_sync", "sync", "outage",
     "standing_freeze",  # A branch's rows depend on another log. The verifier judges freezes by the events.
 }  # fmt: skip
 PROJECTIONS = """select tablename from pg_tables where schemaname = 'ledger'

@@ -9,8 +9,6 @@ from collections import defaultdict
 from collections.abc import Container, Iterator, Mapping, Sequence, Set
 from typing import Any, NamedTuple
 
-from ledger.audit.history.components import find_components
-from ledger.audit.history.lookup import find_nodes
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.text import shorten_text
 from ledger.plan.canonical import Identity, object_key
@@ -139,6 +137,8 @@ async def _select(ledger: Ledger, binding_id: int, index: _ChangeIndex, term: st
         )
     roots = {matches[0].target} if matches else await _find_unchanged_object(ledger, binding_id, index, term)
 
+    from ledger.audit.history.components import find_components  # Slow to import, and a sync does without it.
+
     members = set(roots)
     for component in await find_components(ledger, binding_id, roots):
         if component.includes(END_OF_LOG):  # A former component belongs to another object by now.
@@ -150,6 +150,8 @@ async def _select(ledger: Ledger, binding_id: int, index: _ChangeIndex, term: st
 
 async def _find_unchanged_object(ledger: Ledger, binding_id: int, index: _ChangeIndex, term: str) -> set[str]:
     """Return the id and the key of the object that a term names, although no change of the plan has that name."""
+    from ledger.audit.history.lookup import find_nodes  # Slow to import, and a sync does without it.
+
     try:
         nodes = await find_nodes(ledger, [binding_id], parse_selector([term]))
     except NotFoundError:
