@@ -121,6 +121,13 @@ def test_dashes_and_abbreviations_are_no_data(trial: Trial) -> None:
         ("Leaf,,Spine,\nName,Port,Name,Port\nsw1,e1,sw2,e2\n", "Leaf Name, Leaf Port, Spine Name, Spine Port"),
         ("From,Port,To,Port\nsw1,e1,sw2,e2\n", "Port 1, Port 2"),
         ("Device,Port,Panel,Port,Device,Port\nsw1,e1,pp1,e1,sw2,e2\n", "Device 1, Port 1, Port 2, Device 2, Port 3"),
+        ("Device,Port,Panel,Port,Device,NIC\nsw1,e1,pp1,e1,sw2,e2\n", "Device 1, Port 1, Port 2, Device 2"),
+        ("Device,Interface,Panel,Port,Device,Port\nsw1,e1,pp1,e2,sw2,e2\n", "Device 1, Port 1, Device 2, Port 2"),
+        ("Server,Port,Switch,Port\nsw1,e1,sw2,e2\n", "Port 1, Port 2"),
+        ("Host,,Switch,\nName,Port,Name,Port\nsw1,e1,sw2,e2\n", "Host Name, Host Port, Switch Name, Switch Port"),
+        ("From,,To,\nServer,Port,Switch,Port\nsw1,e1,sw2,e2\n", "From Server, From Port, To Switch, To Port"),
+        ("From,,To,\nDevice,NIC,Device,Port\nsw1,e1,sw2,e2\n", "From Device, To Device"),
+        ("Port,Device,Port Type,Port,Device\ne1,sw1,sfp,e2,sw2\n", "Port 1, Device 1, Port 2, Device 2"),
     ],
 )
 def test_cables_arrive_from_a_sheet_that_repeats_its_headings(trial: Trial, sheet: str, names: str) -> None:
