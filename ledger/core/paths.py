@@ -20,6 +20,12 @@ def is_folder(path: Path) -> bool:
     return status is not None and stat.S_ISDIR(status.st_mode)
 
 
+def is_file(path: Path) -> bool:
+    """Return whether a path leads to a regular file. Raise ``OSError`` if that cannot be found out."""
+    status = _read_status(path)
+    return status is not None and stat.S_ISREG(status.st_mode)
+
+
 def _read_status(path: Path) -> os.stat_result | None:
     try:
         return path.stat()

@@ -10,6 +10,9 @@ from ledger.audit.integrity.keys import KeyFolder
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from producers.documents.model import DocumentRefusedError
 from producers.documents.reader import read_files
+from producers.errors import SourceUnreadableError
+from producers.sources.files import CsvSource, JsonSource
+from producers.sources.files.directory import FileSource
 from tests.support.harness.permissions import deny_access
 
 
@@ -85,3 +88,19 @@ def test_inaccessible_private_key_does_not_count_as_retired(private: Path) -> No
 def test_inaccessible_cache_is_not_reported_as_a_missing_plan(private: Path) -> None:
     with deny_access(private), pytest.raises(ApplyLedgerError, match="Permission denied"):
         find_run_directory(Path(private.name), "netbox/20260101T0000-0123abcd")
+
+
+def test_inaccessible_source_directory_is_not_reported_as_missing(private: Path) -> None:
+    (private / "exports").mkdir()
+    with deny_access(private), pytest.raises(ConfigurationError, match="Permission denied"):
+        CsvSource(settings={"directory": "exports"}, base_directory=private)
+
+
+@pytest.mark.parametrize("source_type", [CsvSource, JsonSource])
+def test_file_of_an_inaccessible_source_is_not_reported_as_missing(
+    private: Path, source_type: type[FileSource]
+) -> None:
+    (private / f"devices{source_type.SUFFIXES[0]}").touch()
+    source = source_type(settings={"directory": "."}, base_directory=private)
+    with deny_access(private), pytest.raises(SourceUnreadableError, match="Permission denied"):
+        source.count("devices")
