@@ -48,6 +48,16 @@ async def test_problem_follows_the_time_of_a_file_whose_bytes_stay_the_same(shee
     assert outcomes == [(0, True), (1, False), (1, True), (0, False), (0, True)]
 
 
+async def test_plan_does_not_call_the_changes_of_an_old_file_skipped(sheets: Sheets) -> None:
+    sheets.settings["max_age"] = "2d"
+    config_file = sheets.write()
+    set_age(sheets.cli.folder / "ports.csv", days=3)
+
+    output = sheets.cli.expect(0, "plan", "--config-file", str(config_file))
+
+    assert "Problems (1). Any change that they block is skipped" in output
+
+
 async def test_new_max_age_is_no_new_address(sheets: Sheets) -> None:
     await sheets.sync()
     sheets.settings["max_age"] = "2d"
