@@ -22,7 +22,7 @@ from producers.planner.claim_index import ClaimIndex
 from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.destination import DestinationSide, load_destination
 from producers.planner.extract.exclusions import Exclusions
-from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.mapping import CompiledMapping, MappedField
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import format_row_id
 from producers.planner.extract.snapshots import SnapshotSet
@@ -230,11 +230,11 @@ def build_report(
     inventory: Inventory,
     destination: DestinationSide,
     reasons: Mapping[str, str],
-    schema_advice: str | None,
+    schema_advice: Mapping[MappedField, str],
 ) -> MappingReport:
     """Plan a sync, and return its report. This blocks.
 
-    ``reasons`` says why endpoints have no entry, where known. ``schema_advice`` is the next step for an unknown choice.
+    ``reasons`` says why endpoints have no entry, where known. ``schema_advice`` has the next steps for unknown choices.
     """
     with _open_temporary_snapshots(mapping) as snapshots:
         extracted = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress)

@@ -1,6 +1,8 @@
 """The columns that ``init`` maps in an entry that only updates, and ``--add`` for the others."""
 
 import json
+import re
+import shlex
 from pathlib import Path
 from typing import Any
 
@@ -364,6 +366,21 @@ def test_add_makes_choices_of_a_status_without_any_known_word(trial: Trial) -> N
     trial.run("init", "--update", "--add", "Status")
     trial.load_extension()
     assert trial.list_creates("AcmeDevice") == {"sw1": {"status": "lager"}}
+
+
+def test_advice_on_a_new_choice_adds_only_the_column_of_its_own_field(trial: Trial) -> None:
+    status = dropdown("status", "active", default_value="active")
+    trial.serve_kinds(kind("Device", status, dropdown("role", "edge")), kind("Site", status))
+    (trial.folder / "data").mkdir(exist_ok=True)
+    (trial.folder / "data/devices.csv").write_text("Name,Status,Role\nsw1,Lager,edge\nsw2,Active,edge\n")
+    (trial.folder / "data/sites.csv").write_text("Name,Status\nams,Active\n")
+    output = " ".join(trial.run("init", "data", "--create").split())
+
+    [command] = re.findall(r"add the choice with `([^`]+)`", output)
+    assert command.endswith("config.yml --add devices:Status")
+    trial.run(*shlex.split(command)[1:])
+    trial.load_extension()
+    assert trial.list_creates("AcmeDevice")["sw1"]["status"] == "lager"
 
 
 def test_state_of_a_postal_address_is_no_status(trial: Trial) -> None:

@@ -204,6 +204,10 @@ class EntryMapping:
         return next(field for field in self.fields if field.name == name)
 
 
+MappedField = tuple[str, str, str]
+"""A field of a mapping entry, given by its kind, its endpoint and its name."""
+
+
 def format_row_set(endpoint: str, for_each: Sequence[str]) -> str:
     """Return the name of the rows in nested lists of an endpoint. Claims record it, so it must not change."""
     return endpoint + "".join(f"[{path}]" for path in for_each)
