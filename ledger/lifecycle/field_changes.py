@@ -23,7 +23,7 @@ OldValues = Mapping[str, Mapping[str, Any]]
 """The values that a plan's updates replace, by node id and field."""
 
 
-class FieldChange(NamedTuple):
+class ProtectedChange(NamedTuple):
     """A change of a protected field on one object.
 
     Attributes:
@@ -36,7 +36,7 @@ class FieldChange(NamedTuple):
     effects: Set[str]
 
 
-FieldChanges = Mapping[str, Sequence[FieldChange]]
+FieldChanges = Mapping[str, Sequence[ProtectedChange]]
 """The changes by rule. A rule without any is absent."""
 
 
@@ -90,14 +90,14 @@ def find_field_changes(
         for operation in operations:
             for key, effects in _iter_changed_objects(operation, old_values, near_ends, far_ends):
                 if key not in new_objects:
-                    field_changes.append(FieldChange(_hash(key), operation.target, effects))
+                    field_changes.append(ProtectedChange(_hash(key), operation.target, effects))
         if field_changes:
             changes_by_rule[rule] = field_changes
     return changes_by_rule
 
 
 def collect_effects(update: Change, fields: Iterable[str]) -> set[str]:
-    """Return what an update does to some of its fields, in the form of ``FieldChange.effects``."""
+    """Return what an update does to some of its fields, in the form of ``ProtectedChange.effects``."""
     operation = update.merge_operations()
     effects: set[str] = set()
     for name in fields:

@@ -15,7 +15,7 @@ from datetime import timedelta
 
 from ledger.core.text import format_count
 from ledger.events.bodies.policy import ApprovalPolicy
-from ledger.lifecycle.field_changes import FieldChange, FieldChanges, get_field_rules
+from ledger.lifecycle.field_changes import FieldChanges, ProtectedChange, get_field_rules
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 
@@ -66,7 +66,7 @@ def match_field_rules(
     return matches
 
 
-def _match_rejected(rule: str, changes: Sequence[FieldChange], rejected: Set[str]) -> _Matches:
+def _match_rejected(rule: str, changes: Sequence[ProtectedChange], rejected: Set[str]) -> _Matches:
     repeats = [change for change in changes if not rejected.isdisjoint(change.effects)]
     if not repeats:
         return {}
@@ -74,7 +74,7 @@ def _match_rejected(rule: str, changes: Sequence[FieldChange], rejected: Set[str
 
 
 def _match_allowance(
-    rule: str, changes: Sequence[FieldChange], allowance: int, counted: Set[str], waiting: Sequence[FieldChange]
+    rule: str, changes: Sequence[ProtectedChange], allowance: int, counted: Set[str], waiting: Sequence[ProtectedChange]
 ) -> _Matches:
     # Changing a counted object again costs nothing, so the damage of a script can be repaired at once.
     uncounted = [change for change in changes if change.mark not in counted]
@@ -93,13 +93,13 @@ def _match_allowance(
     return _hold(rule, uncounted, f". Besides, {' and '.join(usage)}, and your limit is {allowance:,}")
 
 
-def _hold(rule: str, changes: Sequence[FieldChange], ending: str) -> _Matches:
+def _hold(rule: str, changes: Sequence[ProtectedChange], ending: str) -> _Matches:
     objects = format_count(len(_collect_marks(changes)), "object")
     hold = Hold(cause="approval_rule", reason=f"it changes {rule} on {objects}{ending}", rule=rule)
     return {hold: {change.target for change in changes}}
 
 
-def _collect_marks(changes: Iterable[FieldChange]) -> set[str]:
+def _collect_marks(changes: Iterable[ProtectedChange]) -> set[str]:
     return {change.mark for change in changes}
 
 
