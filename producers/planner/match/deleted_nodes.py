@@ -11,7 +11,7 @@ from ledger.infrahub.composition import Composition
 from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.canonical import Identity
 from producers.planner.extract.records import ObjectRef
-from producers.planner.model import Deletion, Matches, PlanningContext, Row
+from producers.planner.model import ManualDeletion, Matches, PlanningContext, Row
 
 
 class AbsentObjects[T]:
@@ -112,7 +112,7 @@ class _KeptDeletions:
         return self._objects.find(row)
 
 
-def find_deletions(context: PlanningContext, matches: Matches, unmatched: Sequence[Row]) -> dict[Row, Deletion]:
+def find_deletions(context: PlanningContext, matches: Matches, unmatched: Sequence[Row]) -> dict[Row, ManualDeletion]:
     """Return the ``unmatched`` rows whose objects were deleted by hand, each with its deletion."""
     if not unmatched:
         return {}
@@ -122,7 +122,7 @@ def find_deletions(context: PlanningContext, matches: Matches, unmatched: Sequen
     deletions = {}
     for row in unmatched:
         if node_id := claimed.find(row):
-            deletions[row] = Deletion(node_id, kept.find_for_node(row, node_id))
+            deletions[row] = ManualDeletion(node_id, kept.find_for_node(row, node_id))
         elif keep := kept.find_for_new_row(row):
-            deletions[row] = Deletion(keep.change.line.recreates if keep.change.line else None, keep)
+            deletions[row] = ManualDeletion(keep.change.line.recreates if keep.change.line else None, keep)
     return deletions
