@@ -182,8 +182,8 @@ async def test_commit_form_keeps_its_values_after_an_error_and_commits_once(save
 
 
 async def test_stale_form_does_not_resume_a_run_that_a_colleague_has_stopped_since(writable: WritableSite) -> None:
-    path = await writable.record_interrupted_run("run-overtaken") + "/resume"
-    plan = make_plan("run-overtaken")
+    path = await writable.record_interrupted_run("run-resumed-meanwhile") + "/resume"
+    plan = make_plan("run-resumed-meanwhile")
     async with visitor(writable.server, Role.OPERATOR) as user:
         form = await user.form(path)
         await writable.recording.resumed(plan, 0)
@@ -193,16 +193,16 @@ async def test_stale_form_does_not_resume_a_run_that_a_colleague_has_stopped_sin
 
         assert refusal.status_code == 409
         assert 'has stopped the run. Reason: "lunch".' in html.unescape(refusal.text)
-        assert await writable.list_commands("run-overtaken", "resume") == []
+        assert await writable.list_commands("run-resumed-meanwhile", "resume") == []
         assert (await user.send(path, hidden_fields(refusal.text))).status_code == 303
 
 
 async def test_page_of_a_stale_plan_advises_no_box(writable: WritableSite) -> None:
-    plan = make_plan("run-outdated")
+    plan = make_plan("run-stale-advice", source="stale-advice")  # No other test has stored a plan of this source.
     await writable.recording.commit(plan, store=False)
     await writable.recording.refused(plan)
     async with visitor(writable.server, Role.OPERATOR) as user:
-        page = (await user.get("/bindings/1/runs/run-outdated")).text
+        page = (await user.get("/bindings/1/runs/run-stale-advice")).text
     assert "Sync again, or create a new plan." in page
     assert "Allow a stale plan" not in page
 
