@@ -53,7 +53,7 @@ sandbox: EXTENSION = $(if $(filter examples/data/schema-api.json,$(SCHEMA)),--ex
 sandbox: $(PRODUCT) ## serve an in-memory Infrahub (PORT=8000 SCHEMA=FILE)
 	@$(BIN)/python -m scripts.servers.sandbox --schema $(SCHEMA) $(EXTENSION) --port $(PORT)
 
-test: $(TOOLS) ## run the quick tests and main scenarios, or all in a folder or file (PYTEST_ARGS="tests/writer -x")
+test: $(TOOLS) ## run the quick tests and main scenarios, or all in a folder or file (PYTEST_ARGS="tests/consumers/writer -x")
 	@rm -rf $(STATE)
 	@$(RUN) $(PYTEST) -m "$(if $(NAMES_A_PATH),$(PYTHON_ONLY),$(QUICK))" $(PYTEST_ARGS)
 
@@ -87,35 +87,35 @@ live: $(TOOLS) ## run the tests on a real Infrahub, which is installed and start
 
 keycloak: $(TOOLS) ## sign in to the dashboard in Chromium, through a real Keycloak
 	@bash scripts/require.sh chromium keycloak
-	@KEYCLOAK_HOME=.venv/keycloak $(BIN)/python -m pytest tests/web/test_sign_in.py -m browser \
+	@KEYCLOAK_HOME=.venv/keycloak $(BIN)/python -m pytest tests/interfaces/web/test_sign_in.py -m browser \
 		--basetemp .venv/keycloak/test -o tmp_path_retention_policy=all
 	@echo "The screenshots are in .venv/keycloak/test."
 
 fuzz: N = 150
 fuzz: SEED = 1
 fuzz: $(TOOLS) ## check N short random histories against the sources' rows (N=150 SEED=1), or repeat STEPS="..."
-	@$(RUN) -m tests.fuzz.campaign --count $(N) --seed $(SEED) --steps "$(STEPS)"
+	@$(RUN) -m tests.simulations.fuzz.campaign --count $(N) --seed $(SEED) --steps "$(STEPS)"
 
 small-world: FURTHER = 0
 small-world: RULES = recommended
 small-world: PART = 1/1
 small-world: MINUTES = inf
 small-world: $(TOOLS) ## check every short history of three switches (FURTHER=0 RULES=recommended PART=1/1 MINUTES=inf), or repeat STEPS="..."
-	@$(RUN) -m tests.fuzz.small_world.search --further $(FURTHER) --rules $(RULES) --part $(PART) --minutes $(MINUTES) --steps "$(STEPS)"
+	@$(RUN) -m tests.simulations.fuzz.small_world.search --further $(FURTHER) --rules $(RULES) --part $(PART) --minutes $(MINUTES) --steps "$(STEPS)"
 
 faults: N = 100
 faults: SEED = 1
 faults: $(TOOLS) ## kill writers and the database in N episodes (N=100 SEED=1)
-	@$(RUN) -m tests.faults.campaign --count $(N) --seed $(SEED)
+	@$(RUN) -m tests.simulations.faults.campaign --count $(N) --seed $(SEED)
 
 drill: $(TOOLS) ## kill a broker, a worker, an API process and the primary database under load
 	@bash scripts/require.sh postgresql-15 kafka
-	@$(RUN) -m tests.faults.drill
+	@$(RUN) -m tests.simulations.faults.drill
 
 soak: MINUTES = 10
 soak: SEED = 1
 soak: $(TOOLS) ## run scheduled syncs under edits and kills, and then idle (MINUTES=10 SEED=1)
-	@$(RUN) -m tests.faults.soak --minutes $(MINUTES) --seed $(SEED)
+	@$(RUN) -m tests.simulations.faults.soak --minutes $(MINUTES) --seed $(SEED)
 
 mutants: $(TOOLS) ## disable each critical line, and check that a test fails
 	@bash scripts/require.sh kafka

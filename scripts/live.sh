@@ -59,8 +59,8 @@ case $action in
 test)
     arguments=(-m live)
     if [ -n "$external" ] && [ -z "${APPLY_LEDGER_TEST_INFRAHUB_MAIN:-}" ]; then
-        echo "tests/contract writes to the default branch, and is left out. APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes runs it."
-        arguments+=(--ignore tests/contract)
+        echo "tests/real_servers/contract writes to the default branch, and is left out. APPLY_LEDGER_TEST_INFRAHUB_MAIN=yes runs it."
+        arguments+=(--ignore tests/real_servers/contract)
     fi
     install_infrahub_sync
     with_server "$python" -m pytest "${arguments[@]}" "$@"
@@ -69,14 +69,14 @@ complete)
     bash scripts/require.sh postgresql-15
     variant=(--complete)
     schema=() # The scenario loads its own.
-    with_server "$python" -m pytest -m live tests/live/complete/scenario.py "$@"
+    with_server "$python" -m pytest -m live tests/real_servers/live/complete/scenario.py "$@"
     ;;
 sources)
     install_source netbox
     install_source nautobot
     schema=() # The example schema conflicts with the schema library.
     [ -n "$external" ] || "${server[@]}" stop "$home"
-    with_server "$python" -m tests.live.sources --home .state/sources "$@"
+    with_server "$python" -m tests.real_servers.live.sources --home .state/sources "$@"
     ;;
 bench)
     install_infrahub_sync

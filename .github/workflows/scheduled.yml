@@ -37,7 +37,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
       - name: Run the tests of the database with the query plans of a large ledger
-        run: PARALLEL_PLANS=yes make test PYTEST_ARGS="tests/store tests/sql tests/projections tests/audit tests/writer tests/service"
+        run: PARALLEL_PLANS=yes make test PYTEST_ARGS="tests/ledger/store tests/ledger/sql tests/ledger/projections tests/ledger/audit tests/consumers/writer tests/consumers/service"
 
   newest-versions:
     runs-on: ubuntu-latest
@@ -132,7 +132,7 @@ jobs:
         run: |
           today=$(date +%y%m%d)
           export MONTH_SEEDS=${today}0-${today}9
-          make test PYTEST_ARGS="tests/month/test_month.py -m slow --dist load"
+          make test PYTEST_ARGS="tests/simulations/month/test_month.py -m slow --dist load"
 
   benchmarks-and-examples:
     runs-on: ubuntu-latest

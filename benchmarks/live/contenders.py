@@ -9,8 +9,8 @@ from typing import Protocol
 
 from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage, run_measured
-from tests.live.infrahub import LiveBranch
-from tests.live.program import LiveProgram
+from tests.real_servers.live.infrahub import LiveBranch
+from tests.real_servers.live.program import LiveProgram
 
 _EXCLUDED_PREFIXES = ("INFRAHUB", "APPLY_LEDGER", "PYTHON")
 

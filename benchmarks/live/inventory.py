@@ -11,7 +11,7 @@ from typing import Any
 import yaml
 
 from benchmarks.live.sizes import Sizes
-from tests.live.inventories import read_rows, sample_library, write_rows
+from tests.real_servers.live.inventories import read_rows, sample_library, write_rows
 from tests.support.fakes.reader import DATA
 from tests.support.plans.planning import LIBRARY
 

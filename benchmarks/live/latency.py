@@ -37,11 +37,11 @@ from ledger.app.worker.scheduler import POLL_INTERVAL
 from ledger.store.ledger import Ledger
 from producers.config.generated import EXTENSION_FILE
 from scripts.paths import ROOT
-from tests.live.infrahub import LiveInfrahub, get_live_infrahub
-from tests.live.sources.extras import Extras
-from tests.live.sources.inventory import NetBoxInventory
-from tests.live.sources.permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
-from tests.live.sources.server import SOURCES_HOME, SourceServer, run_source
+from tests.real_servers.live.infrahub import LiveInfrahub, get_live_infrahub
+from tests.real_servers.live.sources.extras import Extras
+from tests.real_servers.live.sources.inventory import NetBoxInventory
+from tests.real_servers.live.sources.permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
+from tests.real_servers.live.sources.server import SOURCES_HOME, SourceServer, run_source
 
 _BASELINE, _OURS, _WITHOUT_PERMISSION = "the baseline", "this version", "without the permission"
 _SYNC = "netbox"

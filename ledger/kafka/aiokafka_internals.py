@@ -2,7 +2,7 @@
 
 Each use explains why the public API is not enough. These internals can change in any release of aiokafka, so
 ``pyproject.toml`` allows only one minor version. Before allowing a newer version, compare this module with the new
-release and run ``tests/kafka``.
+release and run ``tests/consumers/kafka``.
 """
 
 # ruff: noqa: SLF001 - this module exists to contain the private accesses

@@ -33,7 +33,7 @@ To add a built-in source:
    APIs are in ``rest``. If ``rows`` cannot read every row, it must raise an error instead of ending early. Otherwise,
    the missing rows look deleted.
 2. Add the class to ``BUILT_IN_SOURCES``.
-3. Test the source in ``tests/sources``, and describe its settings in ``docs/reference/sources.md``.
+3. Test the source in ``tests/producers/sources``, and describe its settings in ``docs/reference/sources.md``.
 """
 
 import asyncio

@@ -4,7 +4,7 @@ Suppose that a source has the setting ``cursor_param: after``, and receives the 
 ``{"results": [...], "next_cursor": "abc"}``. The next page is then requested with the query ``after=abc``.
 
 The module ``pager`` combines the pages and checks that no rows are missing. Many APIs need special handling, and
-``tests/sources/test_paging.py`` has examples of them.
+``tests/producers/sources/test_paging.py`` has examples of them.
 """
 
 from collections.abc import Mapping, Sequence

@@ -91,7 +91,7 @@ def _parse_options(section: str) -> list[set[str]]:
 
 
 def _list_columns() -> Iterator[str]:
-    """Yield the documented columns. ``tests/sql/test_reference.py`` compares their page with the database."""
+    """Yield the documented columns. ``tests/ledger/sql/test_reference.py`` compares their page with the database."""
     for heading, section in _split_sections(_SQL_PAGE.read_text(encoding="utf-8")).items():
         if not heading.startswith("ledger."):
             continue

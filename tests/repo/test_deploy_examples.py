@@ -45,7 +45,7 @@ RULES = list(_load_rules())
 [PROBE_RULE] = [rule for rule in RULES if "probe_success" in rule["expr"]]
 DASHBOARD = json.loads((FOLDER / "grafana-dashboard.json").read_bytes())
 PANELS = [panel for panel in DASHBOARD["panels"] if panel["datasource"]["type"] == "prometheus"]
-"""The other panels use SQL, and ``tests/sql`` runs their queries."""
+"""The other panels use SQL, and ``tests/ledger/sql`` runs their queries."""
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from ledger.app.settings import DestinationSettings
 from ledger.core.schema import parse_schema
 from ledger.lifecycle.rule_names import validate_rule_names
 from scripts.paths import ROOT
-from tests.scaffold.conftest import load_library
+from tests.producers.scaffold.conftest import load_library
 from tests.support.harness.cli import SCHEMA
 from tests.support.harness.tutorials import SANDBOX_URL, list_blocks
 

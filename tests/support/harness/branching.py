@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.live.infrahub import LiveBranch, LiveInfrahub
-from tests.live.program import LiveProgram
+from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
+from tests.real_servers.live.program import LiveProgram
 from tests.support.harness.cli import CONFIGURATION
 
 _TAGS = "query Tags { BuiltinTag { edges { node { id name { value } description { value } } } } }"

@@ -16,7 +16,7 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.read import read_raw_artifact
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
-from tests.live.infrahub import LiveBranch
+from tests.real_servers.live.infrahub import LiveBranch
 from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
 
 SITE, GROUP, TAG, MAKER = "LocationSite", "LocationSiteGroup", "BuiltinTag", "OrganizationManufacturer"

@@ -15,7 +15,7 @@ _CONTEXT = multiprocessing.get_context("forkserver")
 # Imported once in the server that the processes are forked from: a writer starts in milliseconds instead of seconds.
 # The list includes what a writer imports only on first use.
 _CONTEXT.set_forkserver_preload(
-    ["tests.faults.writer_process", "ledger.infrahub.sdk", "httpcore", "anyio._backends._asyncio"]
+    ["tests.simulations.faults.writer_process", "ledger.infrahub.sdk", "httpcore", "anyio._backends._asyncio"]
 )
 
 

@@ -6,7 +6,7 @@ from random import Random
 from typing import Any
 
 from producers.planner.result import Plan
-from tests.live.sources.server import Row, SourceServer
+from tests.real_servers.live.sources.server import Row, SourceServer
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import entry, mapped, operations, write_config

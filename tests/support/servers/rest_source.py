@@ -26,7 +26,7 @@ def load_recording(name: str) -> dict[str, list[dict[str, Any]]]:
 
 
 def load_inventory(name: str) -> dict[str, list[dict[str, Any]]]:
-    """Return the rows of all endpoints of the demo inventory, as ``tests.live.sources`` has recorded them."""
+    """Return the rows of all endpoints of the demo inventory, as ``live.sh sources`` has recorded them."""
     rows: dict[str, list[dict[str, Any]]] = json.loads(lzma.decompress((RECORDINGS / f"{name}.json.xz").read_bytes()))
     return rows
 

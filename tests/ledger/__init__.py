@@ -1,0 +1,1 @@
+"""Plans, events and their projections, decisions, reverts and audits, and the client of Infrahub."""

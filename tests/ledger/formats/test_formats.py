@@ -1,0 +1,423 @@
+"""What each release has recorded can still be read, migrated and verified."""
+
+import asyncio
+import json
+import os
+import re
+import shutil
+import tomllib
+from collections import Counter
+from collections.abc import AsyncIterator
+from datetime import timedelta
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+from packaging.version import Version
+
+from ledger.app.worker.notifications.notifier import Notifier
+from ledger.audit.history.changes import ChangeFilter, resolve_filter
+from ledger.audit.history.object_history import History, get_blame, list_histories
+from ledger.audit.integrity.checkpoint import read_checkpoint
+from ledger.audit.integrity.export import EVENTS_FILE, open_export, verify_export
+from ledger.audit.integrity.keys import load_public_key
+from ledger.audit.integrity.projections import verify_projections
+from ledger.audit.integrity.verify import verify_binding
+from ledger.audit.report.render import stream_report
+from ledger.core.trigger_reasons import split_reasons
+from ledger.database.connections import load_migrations
+from ledger.database.migrate import migrate
+from ledger.database.queries import get_sql_dir
+from ledger.events.bodies.approvals import ApprovalRequested
+from ledger.events.catalog import EVENT_KINDS, EventKind
+from ledger.lifecycle.run import Run
+from ledger.plan.manifest import EXTENDED_FORMAT_VERSION
+from ledger.plan.read import load_plan_artifact, require_applicable
+from ledger.plan.verify import verify_plan
+from ledger.store.ledger import Ledger
+from ledger.store.runs import RunFilter
+from tests.ledger.formats.archives import get_archive, list_versions, pack, unpack
+from tests.ledger.formats.record import summarise_projections
+from tests.ledger.formats.scenario.operations import REACHED_ADDRESS, RECEIVER, REFUSED_ADDRESS
+from tests.support.ledgers.store import connection_to
+from tests.support.servers.mail import MailServer
+
+each_release = pytest.mark.parametrize("release", list_versions(), indirect=True)
+
+
+@pytest.fixture(scope="session")
+def releases(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Unpack each archive into a folder that is named after its version. Tests must not change these folders."""
+    folder = tmp_path_factory.mktemp("releases")
+    for version in list_versions():
+        unpack(get_archive(version), folder / version)
+    return folder
+
+
+@pytest.fixture
+def release(releases: Path, request: pytest.FixtureRequest) -> Path:
+    """Return the folder of the version that is given as the parameter."""
+    return releases / str(request.param)
+
+
+def read_checksums(release: Path) -> dict[str, str]:
+    checksums: dict[str, str] = json.loads((release / "migrations.json").read_text())
+    return checksums
+
+
+def parse_version(version: str) -> tuple[int, ...]:
+    """Return the numbers of a version. A release candidate counts as its final release."""
+    return Version(version).release
+
+
+def select_kinds(version: str) -> set[str]:
+    """Return the kinds of events that a release records."""
+    release = parse_version(version)
+    return {kind for kind, definition in EVENT_KINDS.items() if parse_version(definition.since) <= release}
+
+
+async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
+    """Give an empty database the schema and the rows that it had in a release."""
+    for version in read_checksums(release):
+        shutil.copy(get_sql_dir() / "migrations" / f"{version}.sql", scratch)
+    await migrate(admin_dsn, folder=scratch)
+    async with connection_to(admin_dsn) as connection:
+        await connection.execute((release / "ledger.sql").read_text(encoding="utf-8"))
+
+
+def test_archive_depends_only_on_the_names_and_bytes_of_its_files(tmp_path: Path) -> None:
+    files = {"ledger.sql": b"\r\n\xff", "export/empty": b"", "export/manifest.json": b"{}"}
+    for folder, names, mode in (("first", list(files), 0o644), ("second", list(reversed(files)), 0o700)):
+        (tmp_path / folder / "export").mkdir(parents=True)
+        for name in names:
+            path = tmp_path / folder / name
+            path.write_bytes(files[name])
+            path.chmod(mode)
+            os.utime(path, (mode, mode))
+        pack(tmp_path / folder, tmp_path / f"{folder}.tar.xz")
+
+    assert (tmp_path / "first.tar.xz").read_bytes() == (tmp_path / "second.tar.xz").read_bytes()
+    unpack(tmp_path / "first.tar.xz", tmp_path / "unpacked")
+    assert {name: (tmp_path / "unpacked" / name).read_bytes() for name in files} == files
+
+
+@each_release
+def test_recording_has_every_kind_of_event_of_its_release(release: Path) -> None:
+    recorded: set[str] = set()
+    for path in release.rglob(EVENTS_FILE):
+        recorded.update(json.loads(line)["kind"] for line in path.read_bytes().splitlines())
+    assert recorded == select_kinds(release.name), (
+        "Never remove a kind. Give a new one `since=NEXT_VERSION` in EVENT_KINDS, "
+        "and add it to tests/ledger/formats/scenario before that version is recorded."
+    )
+
+
+def test_released_kinds_have_a_recording() -> None:
+    pyproject = Path(__file__).parents[3] / "pyproject.toml"
+    version = tomllib.loads(pyproject.read_text(encoding="utf-8"))["project"]["version"]
+    latest_recording = list_versions()[-1]
+    assert select_kinds(version) <= select_kinds(latest_recording), (
+        f"Add the new kinds to the scenario, and run `python -m tests.ledger.formats.record {version}`."
+    )
+
+
+@each_release
+def test_released_schema_is_unchanged(release: Path) -> None:
+    present = {migration.version: migration.checksum.hex() for migration in load_migrations()}
+    for version, checksum in read_checksums(release).items():
+        assert present.get(version) == checksum, (
+            f"{version}.sql has changed since {release.name}, so every existing database would be refused. "
+            "Restore it, and put the change into a new file in sql/migrations."
+        )
+
+
+@each_release
+@pytest.mark.rules("G8")
+@pytest.mark.slow
+async def test_export_verifies_against_its_checkpoint(release: Path) -> None:
+    checkpoint = read_checkpoint(release / "checkpoint.json")
+    key = load_public_key(str(release / "public-key.txt"))
+
+    report = await verify_export(release / "export", checkpoints=[checkpoint], keys=[key])
+
+    assert (report.problems, report.signed_position, report.unsigned_events) == ([], checkpoint.position, 0)
+    async with open_export(release / "export") as ledger:
+        exported, *merged = await ledger.bindings.list_all()
+        assert (exported.binding, bool(merged)) == (checkpoint.binding, True)
+        assert await ledger.projections.get_position(exported.id) == report.head_position
+        assert (await verify_binding(ledger, checkpoint.binding)).problems == []
+
+
+def find_repeated_writes(release: Path) -> set[int]:
+    """Return the positions of the writes that were sent again after their effect had been seen. They are no changes."""
+    seen, repeats = set(), set()
+    for event in map(json.loads, (release / "export" / EVENTS_FILE).read_bytes().splitlines()):
+        operation = (event["run_id"], event["operation_id"])
+        if event["kind"] == "write.observed" and event["body"]["effect"] == "seen":
+            seen.add(operation)
+        elif event["kind"].startswith("operation.") and operation in seen:
+            repeats.add(event["position"])
+    return repeats
+
+
+@each_release
+@pytest.mark.slow
+async def test_report_of_an_export_lists_the_recorded_writes_and_every_rejection(release: Path) -> None:
+    async with open_export(release / "export") as ledger:
+        exported, *_ = await ledger.bindings.list_all()
+        [selection] = await resolve_filter(ledger, [exported], ChangeFilter())
+        report = "".join([chunk async for chunk in stream_report(ledger, ChangeFilter(), selection)])
+        kinds = [EventKind.PLAN_REJECTED, EventKind.REJECTION_LIFTED]
+        decisions = await ledger.events.list_of_kinds(exported.id, 0, exported.head_position, kinds, limit=None)
+    changes, _, notes = report.partition('id="changes"')[2].partition('id="notes"')
+
+    listed: Counter[tuple[str, str]] = Counter()
+    for position, action, fields in re.findall(r"event (\d+)</div></td>\n<td>(\w+)(.*?)</tr>", changes, re.DOTALL):
+        listed[position, action] += len(re.findall(r'<span class="soft">\w+:</span>', fields))
+    recorded: Counter[tuple[str, str]] = Counter()
+    repeats = find_repeated_writes(release)
+    for line in json.loads((release / "summary.json").read_text())["writes"]:
+        binding_id, position, action, *_ = line.split()
+        if binding_id == "1" and int(position) not in repeats:
+            recorded[position, action] += 1
+    assert listed == recorded
+    noted = {int(position) for position in re.findall(r"event (\d+)</div></td>\n<td>(?:kept|rejected|lifted)", notes)}
+    assert noted == {event.position for event in decisions}
+
+
+@each_release
+@pytest.mark.rules("G8", "G9")
+async def test_ledger_migrates_verifies_and_rebuilds(release: Path, empty_dsn: str, tmp_path: Path) -> None:
+    checkpoint = read_checkpoint(release / "checkpoint.json")
+    key = load_public_key(str(release / "public-key.txt"))
+    await restore_ledger(release, empty_dsn, tmp_path)
+
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        report = await verify_binding(ledger, checkpoint.binding, checkpoints=[checkpoint], keys=[key])
+        await ledger.projections.catch_up()
+        await verify_projections(ledger, [report])
+        assert (report.problems, report.signed_position) == ([], checkpoint.position)
+        for row in await ledger.bindings.list_all():
+            assert (await verify_binding(ledger, row.binding)).problems == []
+            rebuild = await ledger.projections.rebuild(row.id)
+            assert rebuild.changed_tables == [], (
+                "Add a migration that updates these tables, or empties all projections."
+            )
+    assert await summarise_projections(empty_dsn) == json.loads((release / "summary.json").read_text())
+
+
+@pytest.mark.slow
+async def test_migrated_ledger_has_its_last_writes_as_baselines(releases: Path, empty_dsn: str, tmp_path: Path) -> None:
+    await restore_ledger(releases / "0.3.0", empty_dsn, tmp_path)
+
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.ownership.wait_until_current(1)
+        baselines = [owned.get_baseline() for owned in (await ledger.ownership.read(1)).objects.values()]
+    descriptions = sorted((baseline.values["name"], baseline.values["description"]) for baseline in baselines)
+    # One tag was written on a merged branch. Its namesake was released, so no claim has its values.
+    assert descriptions == [("a", "merged"), ("a", "stopped"), *((name, "plain") for name in "bcdexy")]
+    assert not any(baseline.list_peers() for baseline in baselines)  # All links were removed again.
+
+
+@pytest.mark.parametrize("release", ["1.0.0rc2"], indirect=True)
+async def test_recorded_keeps_swaps_and_found_links_are_understood(
+    release: Path, empty_dsn: str, tmp_path: Path
+) -> None:
+    await restore_ledger(release, empty_dsn, tmp_path)
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.ownership.wait_until_current(1)
+        nodes = await ledger.history.list_nodes([1], await ledger.history.list_written_node_ids(1))
+        histories = {history.node.name: history for history in await list_histories(ledger, 1, nodes)}
+    assert [keep.decision.reason for keep in histories["core-f"].keeps] == ["still racked"]
+    assert [(found.field, found.peer_ids) for found in histories["moved"].found] == [
+        ("parent", [histories["west"].node.node_id])
+    ]
+
+    events = [json.loads(line) for line in (release / "export" / EVENTS_FILE).read_bytes().splitlines()]
+    bodies = [event["body"] for event in events if event["kind"] == "approval.requested"]
+    requests = [ApprovalRequested.model_validate_json(json.dumps(body)) for body in bodies]
+    assert [request.source for request in requests if request.spares_renames] == ["cores"]
+    assert [hold.kept_by for request in requests for hold in request.holds if hold.kept_by] == ["grace"]
+
+
+@pytest.mark.parametrize("release", ["1.0.0rc3"], indirect=True)
+async def test_recorded_rejection_by_name_keeps_parts_and_used_objects(
+    release: Path, empty_dsn: str, tmp_path: Path
+) -> None:
+    await restore_ledger(release, empty_dsn, tmp_path)
+    await migrate(empty_dsn)
+
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.projections.catch_up()  # A migration can empty them.
+        nodes = await ledger.history.list_nodes([1], await ledger.history.list_written_node_ids(1))
+        histories = await list_histories(ledger, 1, nodes)
+
+    kept_names = set()
+    for history in histories:
+        if any(keep.decision.reason == "still stacked" for keep in history.keeps):
+            kept_names.add(history.node.name)
+    assert kept_names == {"stack-a", "stack-a / stacking-a", "room-a", "floor-a"}
+
+
+@each_release
+def test_saved_plan_can_be_applied(release: Path) -> None:
+    [run_dir] = (release / "runs").iterdir()
+
+    plan = load_plan_artifact(run_dir)
+
+    require_applicable(plan.manifest)
+    assert verify_plan(artifact=plan.raw, run_id=run_dir.name, config_version=None) == []
+    assert plan.manifest.format_version == EXTENDED_FORMAT_VERSION
+    assert len(plan.operations) == plan.manifest.operations_count
+
+
+# What 1.0.0rc4 was the first to record. The steps in tests/ledger/formats/scenario say what has happened.
+
+
+@pytest.fixture
+async def rc4(releases: Path, empty_dsn: str, tmp_path: Path) -> AsyncIterator[Ledger]:
+    """Yield the migrated ledger of 1.0.0rc4, whose projections this version has computed from the log."""
+    await restore_ledger(releases / "1.0.0rc4", empty_dsn, tmp_path)
+    await migrate(empty_dsn)
+    async with await Ledger.open(empty_dsn, allow_unsafe_fsync=True) as ledger:
+        await ledger.projections.catch_up()  # A migration can empty them.
+        await ledger.projections.rebuild(1)
+        yield ledger
+
+
+async def read_histories(ledger: Ledger) -> dict[str, History]:
+    """Return the history of each written object, by its name."""
+    nodes = await ledger.history.list_nodes([1], await ledger.history.list_written_node_ids(1))
+    return {history.node.name: history for history in await list_histories(ledger, 1, nodes)}
+
+
+async def list_runs(ledger: Ledger, source: str) -> list[Run]:
+    """Return the runs of a source, oldest first."""
+    return list(reversed(await ledger.runs.list_all(RunFilter(1, source=source))))
+
+
+async def test_recorded_manual_edits_were_overwritten_or_kept_by_a_person(rc4: Ledger) -> None:
+    histories = await read_histories(rc4)
+
+    overwrite = histories["desk-1"].entries[0]
+    assert overwrite.changes["description"].old == "mistyped"
+    assert overwrite.release.reason == "a typing error"
+
+    kept = (await get_blame(rc4, histories["desk-2"].node)).get_field("description").kept_edit
+    assert kept.value == "by hand"
+    assert kept.decision.reason == "an emergency edit"
+
+
+async def test_recorded_pass_names_the_edit_without_a_baseline(rc4: Ledger) -> None:
+    [edited] = [item for source, item in await rc4.syncs.list_edited_objects(1) if source == "office"]
+
+    assert edited.identity == {"name": "phone-1"}
+    assert edited.fields == ["description"]
+
+
+async def test_recorded_delete_names_the_value_that_a_person_entered(rc4: Ledger) -> None:
+    device = (await read_histories(rc4))["lobby-a"]
+    deletion = device.entries[0]
+
+    plan = await rc4.plans.read(1, deletion.run_id)
+
+    assert [line.entered for line in plan.coverage if line.entered] == [{device.node.node_id: {"owner": []}}]
+    assert deletion.release.reason == "the owner has agreed"
+
+
+async def test_recorded_rejection_of_a_mass_delete_keeps_its_objects(rc4: Ledger) -> None:
+    [rejected] = await rc4.approvals.list_rejections(1, "hall")
+
+    kept_names = set()
+    for name, history in (await read_histories(rc4)).items():
+        if any(keep.run_id == rejected.run_id for keep in history.keeps):
+            kept_names.add(name)
+
+    assert rejected.causes == {"mass_delete"}
+    assert kept_names == {f"hall-{letter} / uplink" for letter in "abcde"}
+
+
+async def test_recorded_confirmation_overrides_a_keep_that_no_approver_made(rc4: Ledger) -> None:
+    deletion = (await read_histories(rc4))["hall-a"].entries[0]
+
+    request = (await rc4.approvals.get(1, deletion.run_id)).request
+
+    assert {hold.cause: hold.kept_by for hold in request.holds if hold.kept_by} == {"undecided_delete": "ada"}
+    assert not request.needs_approver
+    assert deletion.release.reason == "this one is retired"
+
+
+async def test_recorded_deletion_in_infrahub_is_in_the_history(rc4: Ledger) -> None:
+    histories = await read_histories(rc4)
+    _, finding_run = await list_runs(rc4, "bins")
+
+    assert [found.run_id for found in histories["bin-1"].found_deletions] == [finding_run.run_id]
+    assert histories["bin-2"].found_deletions == []
+
+
+async def test_recorded_partial_revert_has_undone_only_the_named_object(rc4: Ledger) -> None:
+    histories = await read_histories(rc4)
+    undone, untouched = histories["shelf-1"].entries[0], histories["shelf-2"].entries[0]
+
+    assert undone.changes["description"].new == "old"
+    assert untouched.changes["description"].new == "right"
+    assert (await rc4.runs.get(1, untouched.run_id)).reverted_by == [undone.run_id]
+    assert list((await rc4.plans.read(1, undone.run_id)).manifest.only) == ["--only=shelf-1"]
+
+
+async def test_recorded_run_has_the_reasons_of_its_trigger_and_of_the_failed_pass_before_it(rc4: Ledger) -> None:
+    update = (await read_histories(rc4))["locker-1"].entries[0]
+
+    reasons = split_reasons(update.committer, update.reason)
+
+    assert [reason.rpartition(": ")[2] for reason in reasons] == ["CHG-90", "CHG-91"]
+
+
+async def test_next_pass_gets_the_recorded_reasons_that_no_run_has_used(rc4: Ledger) -> None:
+    tomorrow = await rc4.read_time() + timedelta(days=1)
+
+    assert await rc4.schedules.claim_pass("lockers", "worker", 30, tomorrow)
+
+    reasons = (await rc4.schedules.read_pass_triggers("lockers")).reasons
+    assert [reason.rpartition(": ")[2] for reason in reasons] == ["CHG-92", "CHG-93"]
+
+
+async def test_recorded_periods_of_failure_agree_with_the_status(rc4: Ledger, empty_dsn: str) -> None:
+    [status] = await rc4.syncs.list_all("lockers")
+    async with connection_to(empty_dsn) as connection:
+        query = "select started_at, ended_at from ledger.sync_failure where source = 'lockers' order by started_at"
+        ended, ongoing = await connection.fetch(query)
+
+    assert ended["started_at"] < ended["ended_at"] < ongoing["started_at"]
+    assert ongoing["ended_at"] is None
+    assert status.failing_since == ongoing["started_at"]
+
+
+async def test_recorded_status_names_the_unpruned_object(rc4: Ledger) -> None:
+    [status] = await rc4.syncs.list_all("lockers")
+
+    assert status.unpruned_objects == 1
+    assert "locker-3" in status.unpruned_examples[0]
+
+
+async def test_recorded_notification_goes_only_to_the_address_that_it_has_not_reached(
+    rc4: Ledger, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with MailServer() as mail:
+        monkeypatch.setenv(RECEIVER.url_env, f"{mail.url}&to={REACHED_ADDRESS},{REFUSED_ADDRESS}")
+        await Notifier(RECEIVER, "https://ledger.example").deliver(rc4, asyncio.Event())
+
+    assert mail.inboxes == {REFUSED_ADDRESS: ["Sync failing: lockers"]}
+
+
+async def test_recorded_clock_step_is_where_the_times_go_backwards(rc4: Ledger) -> None:
+    events = [event async for event in rc4.events.iter_all(1)]
+    [step] = [later.position for earlier, later in pairwise(events) if later.recorded_at < earlier.recorded_at]
+
+    assert await rc4.events.list_clock_steps(1, events[-1].position) == [step]

@@ -1,0 +1,14 @@
+from collections.abc import Iterator
+
+import pytest
+
+from tests.ledger.infrahub.lab import ClientLab
+from tests.support.plans.sandbox_schema import sandbox_schema
+from tests.support.servers.sandbox import RunningSandbox
+
+
+@pytest.fixture
+def lab() -> Iterator[ClientLab]:
+    """Provide an empty sandbox with the Lab kinds."""
+    with RunningSandbox(sandbox_schema(), token="lab-token", reader_token="reader") as sandbox:
+        yield ClientLab(sandbox)

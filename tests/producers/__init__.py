@@ -1,0 +1,1 @@
+"""Reading sources, and making plans from their rows."""

@@ -1,0 +1,1 @@
+"""Seeded random histories, simulated months, and crashes of real processes."""
