@@ -8,8 +8,8 @@ from benchmarks.installation import THIS_EXECUTABLE, build_environment, run_comm
 from producers.config.generated import EXTENSION_FILE
 from producers.config_loader import read_yaml_document
 from producers.scaffold.schema import apply_extension
-from tests.producers.scaffold.conftest import load_library
 from tests.support.harness.real_writer import TOKEN
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 

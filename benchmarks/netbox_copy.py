@@ -5,7 +5,7 @@ from typing import Any, Self
 
 import httpx
 
-from tests.real_servers.live.sources.server import Row, SourceServer
+from tests.support.servers.live_source import Row, SourceServer
 from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.rest_source import RestServer, load_inventory
 

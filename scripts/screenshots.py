@@ -12,7 +12,7 @@ from examples.demo.dashboard.__main__ import choose_port, start_dashboard
 from examples.demo.dashboard.scenario import DISPUTED_SWITCH, RETIRED_ROUTER
 from examples.demo.environment import Sandbox, create_parser, lock_state, start_installation
 from scripts.paths import ROOT
-from tests.interfaces.web.browser import chromium, open_window
+from tests.support.web.browser import chromium, open_window
 
 IMAGES = ROOT / "docs/images"
 

@@ -11,8 +11,8 @@ from benchmarks.live import comparison, freshness, inventory, steady_state
 from benchmarks.live.config import OURS, SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
 from benchmarks.model import Case
-from tests.real_servers.live.infrahub import get_live_infrahub
-from tests.real_servers.live.sources.server import SOURCES_HOME
+from tests.support.servers.live_infrahub import get_live_infrahub
+from tests.support.servers.live_source import SOURCES_HOME
 
 RUNNER = "bash scripts/live.sh bench --only="
 NAMES = ("first-load", "freshness", "steady-state")

@@ -18,7 +18,7 @@ from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage
 from benchmarks.live.proxy import Traffic, count_traffic
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
-from tests.real_servers.live.infrahub import LiveBranch
+from tests.support.servers.live_infrahub import LiveBranch
 
 
 def build_case(name: str, description: str, config: LiveConfig, inventory: Inventory, runner: str) -> Case:

@@ -8,8 +8,8 @@ from pathlib import Path
 
 from benchmarks.live.sizes import Sizes
 from scripts.paths import ROOT
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
-from tests.real_servers.live.sources.server import SOURCES_HOME
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
+from tests.support.servers.live_source import SOURCES_HOME
 
 SYNC = ROOT / ".state/infrahub-sync/bin/infrahub-sync"
 """Installed by ``scripts/live.sh bench``."""

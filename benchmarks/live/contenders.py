@@ -9,8 +9,8 @@ from typing import Protocol
 
 from benchmarks.live.inventory import Inventory
 from benchmarks.live.processes import Usage, run_measured
-from tests.real_servers.live.infrahub import LiveBranch
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import LiveBranch
 
 _EXCLUDED_PREFIXES = ("INFRAHUB", "APPLY_LEDGER", "PYTHON")
 

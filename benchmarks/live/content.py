@@ -4,8 +4,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from tests.real_servers.live.infrahub import LiveBranch
-from tests.real_servers.live.reading import BranchContent
+from tests.support.servers.live_infrahub import LiveBranch
+from tests.support.servers.live_reading import BranchContent
 
 Objects = Mapping[tuple[str, Any], Mapping[str, Any]]
 """Fields by kind and key."""

@@ -28,8 +28,8 @@ from benchmarks.installation import build_environment, run_command
 from benchmarks.live.proxy import Traffic, count_traffic
 from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio
 from ledger.core.exit_codes import ExitCode
-from tests.real_servers.live.sources.permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
-from tests.real_servers.live.sources.server import SOURCES_HOME, Row, SourceServer, run_source
+from tests.support.servers.live_source import SOURCES_HOME, Row, SourceServer, run_source
+from tests.support.servers.source_permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
 
 _SETTINGS = """
 [[destination]]

@@ -17,8 +17,8 @@ from benchmarks.server import ledger_server
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from ledger import Application
 from ledger.app.settings import Settings
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.servers.live_infrahub import LiveBranch
 
 _MAPPING = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"))]
 

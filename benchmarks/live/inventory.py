@@ -11,8 +11,8 @@ from typing import Any
 import yaml
 
 from benchmarks.live.sizes import Sizes
-from tests.real_servers.live.inventories import read_rows, sample_library, write_rows
 from tests.support.fakes.reader import DATA
+from tests.support.plans.inventories import read_rows, sample_library, write_rows
 from tests.support.plans.planning import LIBRARY
 
 ADAPTER = Path(__file__).with_name("jsonl_adapter.py")

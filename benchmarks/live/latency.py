@@ -37,11 +37,11 @@ from ledger.app.worker.scheduler import POLL_INTERVAL
 from ledger.store.ledger import Ledger
 from producers.config.generated import EXTENSION_FILE
 from scripts.paths import ROOT
-from tests.real_servers.live.infrahub import LiveInfrahub, get_live_infrahub
-from tests.real_servers.live.sources.extras import Extras
-from tests.real_servers.live.sources.inventory import NetBoxInventory
-from tests.real_servers.live.sources.permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
-from tests.real_servers.live.sources.server import SOURCES_HOME, SourceServer, run_source
+from tests.support.servers.live_infrahub import LiveInfrahub, get_live_infrahub
+from tests.support.servers.live_source import SOURCES_HOME, SourceServer, run_source
+from tests.support.servers.source_extras import Extras
+from tests.support.servers.source_inventory import NetBoxInventory
+from tests.support.servers.source_permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
 
 _BASELINE, _OURS, _WITHOUT_PERMISSION = "the baseline", "this version", "without the permission"
 _SYNC = "netbox"

@@ -23,10 +23,10 @@ from benchmarks.live.processes import Usage, run_measured
 from benchmarks.live.proxy import count_traffic
 from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.server import ledger_server
-from tests.real_servers.live.infrahub import HOME, LiveBranch
-from tests.real_servers.live.program import LiveProgram
-from tests.real_servers.live.sources.inventory import NetBoxInventory
-from tests.real_servers.live.sources.server import SourceServer, run_source
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import HOME, LiveBranch
+from tests.support.servers.live_source import SourceServer, run_source
+from tests.support.servers.source_inventory import NetBoxInventory
 
 CONFIG = Path(__file__).with_name("netbox.yml")
 _OURS, _THEIRS, _THEIRS_INCREMENTAL = "apply-ledger", "infrahub-sync", "infrahub-sync --no-full-extract"

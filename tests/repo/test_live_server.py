@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from scripts.servers.infrahub.managed import ManagedProcesses
-from tests.real_servers.live.infrahub import ADDRESS, HOME, TOKEN, get_live_infrahub
+from tests.support.servers.live_infrahub import ADDRESS, HOME, TOKEN, get_live_infrahub
 
 _IDLE_COMMAND = [sys.executable, "-c", "import signal; print('up', flush=True); signal.pause()"]
 

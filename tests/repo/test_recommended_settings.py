@@ -11,9 +11,9 @@ from ledger.app.settings import DestinationSettings
 from ledger.core.schema import parse_schema
 from ledger.lifecycle.rule_names import validate_rule_names
 from scripts.paths import ROOT
-from tests.producers.scaffold.conftest import load_library
 from tests.support.harness.cli import SCHEMA
 from tests.support.harness.tutorials import SANDBOX_URL, list_blocks
+from tests.support.plans.schema_library import load_library
 
 
 def load_example_schema():

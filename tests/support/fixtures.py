@@ -21,7 +21,7 @@ import yaml
 from ledger.cli.main import GC_THRESHOLDS
 from ledger.core.binding import DestinationBinding
 from producers.cache import MAX_AGE
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server, lend_database
 from tests.support.servers.sessions import lend_sessions
 

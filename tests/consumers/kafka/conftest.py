@@ -8,7 +8,7 @@ import pytest
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.ledger import Ledger
 from scripts.servers.kafka_broker import KafkaCluster, broker_jars
-from tests.consumers.kafka.topics import Topic
+from tests.support.servers.topics import Topic
 
 
 @pytest.fixture(scope="package")

@@ -28,16 +28,16 @@ from producers.planner.result import Plan
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import KafkaCluster
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.kafka.test_commands import read_topic
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.cli import PROGRAM, CommandLine
 from tests.support.harness.delivery import DeliveryLab
 from tests.support.harness.lab import SCHEMA, Inventory
 from tests.support.harness.metrics import OUTCOMES
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.workers import run_worker
 from tests.support.ledgers.store import connection_to, expire_lease
 from tests.support.plans.sandbox_schema import relationship
 from tests.support.servers.sandbox import RunningSandbox
+from tests.support.servers.topics import read_topic
 from tests.support.waiting import until_true
 from tests.support.web.api import BASE, Served, served
 

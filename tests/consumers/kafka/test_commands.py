@@ -25,13 +25,12 @@ from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import KafkaCluster
 from scripts.servers.sandbox import FaultRule
-from tests.consumers.kafka.topics import Topic, keep_running
-from tests.consumers.schedules.test_workers import wait_until
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.cli import SHORT_LEASE_VARIABLES, SYNC, CommandLine, reviewed
+from tests.support.harness.workers import run_worker
 from tests.support.ledgers.backups import Backup
 from tests.support.servers.postgres import run_in_thread
-from tests.support.waiting import until_true
+from tests.support.servers.topics import Topic, keep_running, read_topic
+from tests.support.waiting import until_true, wait_until
 from tests.support.web.api import make_tokens
 
 pytestmark = pytest.mark.broker
@@ -89,16 +88,6 @@ def test_second_installation_is_refused_until_it_has_its_own_names(
     for name in ("COMMITS_TOPIC", "EVENTS_TOPIC", "GROUP"):
         cli.variables[f"APPLY_LEDGER_KAFKA__{name}"] += "-staging"
     cli.expect(0, "kafka", "init")
-
-
-def read_topic(kafka: KafkaCluster, topic: str) -> list[dict[str, Any]]:
-    """Return the messages in the form that their schemas describe, each with its partition."""
-    command = ["kcat", "-C", "-b", kafka.bootstrap(), "-t", topic, "-e", "-q", "-J", "-X", "fetch.wait.max.ms=10"]
-    messages = []
-    for raw in map(json.loads, subprocess.check_output(command, timeout=60).splitlines()):
-        headers = dict(zip(raw["headers"][::2], raw["headers"][1::2], strict=True))
-        messages.append(raw | {"key": json.loads(raw["key"]), "headers": headers, "body": json.loads(raw["payload"])})
-    return messages
 
 
 def test_documented_kcat_commit_is_applied_and_all_messages_fit_their_schemas(

@@ -12,9 +12,9 @@ from ledger.kafka.aiokafka_internals import fetch_committed_offsets, fetch_topic
 from ledger.kafka.client import open_admin
 from ledger.kafka.group import check_group, encode_metadata
 from ledger.store.ledger import Ledger
-from tests.consumers.kafka.test_intake import COMMITS, expect_commits, list_received
-from tests.consumers.kafka.topics import Topic, keep_running
+from tests.support.ledgers.received_commits import COMMITS, expect_commits, list_received
 from tests.support.ledgers.store import BINDING
+from tests.support.servers.topics import Topic, keep_running
 
 OTHER_LEDGER = "00000000-0000-4000-8000-000000000000"
 

@@ -9,38 +9,20 @@ from aiokafka import AIOKafkaProducer
 from consumers.intake import Intake
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
-from ledger.events.commit import PlanCommit
 from ledger.kafka.messages import MAX_BATCH_BYTES, encode_commit
 from ledger.store.ledger import Ledger
 from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster
-from tests.consumers.kafka.topics import Topic, keep_running, make_commits
+from tests.support.ledgers.received_commits import COMMITS, expect_commits
 from tests.support.ledgers.store import BINDING
-from tests.support.waiting import until_true
+from tests.support.servers.topics import Topic, keep_running
 
 pytestmark = [pytest.mark.broker, pytest.mark.rules("G10")]
-
-COMMITS = make_commits(BINDING, 8)
 
 
 @pytest.fixture
 def intake(topic: Topic, ledger: Ledger) -> Intake:
     return Intake(topic.settings, ledger, BINDING.same_as)
-
-
-async def list_received(ledger: Ledger) -> list[str]:
-    commands = await ledger.inbox.list_open_commands(await ledger.bindings.register(BINDING))
-    return [command.run_id for command in commands]
-
-
-async def expect_commits(ledger: Ledger, commits: list[PlanCommit]) -> None:
-    """Wait for the last commit, and check that all arrived once and in order."""
-
-    async def has_last() -> bool:
-        return commits[-1].run_id in await list_received(ledger)
-
-    await until_true(has_last)
-    assert await list_received(ledger) == [commit.run_id for commit in commits]
 
 
 @pytest.mark.rules("G7")

@@ -16,9 +16,9 @@ from ledger.kafka.messages import Message, encode_key
 from ledger.kafka.settings import KafkaSettings
 from ledger.store.ledger import Ledger
 from ledger.store.workers import RelayClaim, WorkerQueries
-from tests.consumers.kafka.topics import Topic, keep_running, make_commits
 from tests.support.ledgers.backups import Backup, accept_reported_losses
 from tests.support.ledgers.store import BINDING
+from tests.support.servers.topics import Topic, keep_running, make_commits
 from tests.support.waiting import until_true
 
 OTHER = BINDING.model_copy(update={"branch": "other"})

@@ -20,8 +20,8 @@ from ledger.kafka.topics import check_topics, create_topics
 from ledger.store.ledger import Ledger
 from producers.publish import publish_commit
 from scripts.servers.kafka_broker import KafkaCluster
-from tests.consumers.kafka.topics import Topic
 from tests.support.ledgers.store import BINDING, make_commit
+from tests.support.servers.topics import Topic
 from tests.support.waiting import until_true
 
 pytestmark = pytest.mark.broker

@@ -27,8 +27,7 @@ from ledger.lifecycle.sync_status import PassSummary, SyncTarget
 from ledger.plan.report import UnmappedColumn, UnmappedValues
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
-from tests.ledger.formats.archives import get_archive, unpack
-from tests.ledger.formats.test_formats import restore_ledger
+from tests.support.ledgers.archives import get_archive, restore_ledger, unpack
 from tests.support.servers.webhook import Webhook
 
 URL = "http://127.0.0.1:40799"

@@ -3,9 +3,7 @@
 import asyncio
 import json
 import sys
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 from unittest import mock
 
 import pytest
@@ -13,9 +11,8 @@ import yaml
 
 from ledger import Application, PlanOptions, Prompts
 from ledger.app.context import Context
-from ledger.app.settings import DestinationSettings, NotificationSettings, load_settings
+from ledger.app.settings import DestinationSettings, load_settings
 from ledger.app.tokens import Role
-from ledger.app.worker.notifications.notifier import Notifier
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
 from ledger.events.run_state import RunState
 from ledger.lifecycle.sync_status import PassSummary, SyncTarget
@@ -25,29 +22,12 @@ from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, SYNC
 from tests.support.harness.installation import Installation
 from tests.support.harness.metrics import read_metric
+from tests.support.harness.notifications import DASHBOARD, create_notifier, poll, webhook
 from tests.support.servers.webhook import SECRET, Webhook
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor
 
-DASHBOARD = "https://ledger.example"
-
-
-@pytest.fixture
-def webhook(monkeypatch: pytest.MonkeyPatch) -> Iterator[Webhook]:
-    with Webhook() as running:
-        monkeypatch.setenv("APPRISE_URL", running.url)
-        yield running
-
-
-def create_notifier(name: str = "ops", **settings: Any) -> Notifier:
-    return Notifier(NotificationSettings(name=name, **settings), DASHBOARD)
-
-
-async def poll(context: Context, stop: asyncio.Event | None = None, **settings: Any) -> bool:
-    """Collect and deliver once, as a newly started worker."""
-    notifier, ledger = create_notifier(**settings), await context.get_ledger()
-    await notifier.collect(ledger)
-    return await notifier.deliver(ledger, stop or asyncio.Event())
+__all__ = ["webhook"]
 
 
 def write_source(source: str = "tags", **descriptions: str) -> str:

@@ -10,13 +10,13 @@ from ledger import Policy
 from ledger.app.tokens import Role
 from ledger.events.run_state import RunState
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.interfaces.web.browser import TIMEOUT, chromium, open_window
-from tests.ledger.sql.test_reference import DAILY, QUERIES
 from tests.support.harness.cli import make_tags
 from tests.support.harness.installation import SETTINGS, Installation
+from tests.support.ledgers.documented_queries import DAILY, QUERIES
 from tests.support.ledgers.store import connection_to
 from tests.support.ledgers.tampering import edit
 from tests.support.web.api import Served, listening, served
+from tests.support.web.browser import TIMEOUT, chromium, open_window
 from tests.support.web.visitors import Visitor, visitor
 
 

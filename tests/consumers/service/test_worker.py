@@ -18,9 +18,9 @@ from ledger.store.ledger import Ledger
 from ledger.store.syncs import SyncQueries
 from scripts.servers.kafka_broker import free_ports
 from tests.consumers.service.span_collector import span_collector
-from tests.consumers.service.workers import run_worker
-from tests.ledger.projections.scenario import record_runs
 from tests.support.harness.cli import CommandLine
+from tests.support.harness.workers import run_worker
+from tests.support.ledgers.ended_runs import record_runs
 from tests.support.ledgers.recorded_runs import copy_scenario
 from tests.support.ledgers.store import BINDING, make_commit
 from tests.support.servers.postgres import PostgresServer

@@ -7,8 +7,8 @@ import pytest
 
 from ledger.core.binding import DestinationBinding
 from ledger.store.ledger import Ledger
-from tests.consumers.writer.harness import Clock, Harness
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN, RealWriter
+from tests.support.harness.writer import Clock, Harness
 from tests.support.servers.sandbox import RunningSandbox
 
 

@@ -19,8 +19,8 @@ from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableE
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import plan_checksum
 from ledger.plan.read import read_raw_artifact
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.fakes.scripted_destination import TAG
+from tests.support.harness.writer import RUN, Harness
 from tests.support.plans.committed import CREATED_AT, commit_of, in_order, save, tag
 
 

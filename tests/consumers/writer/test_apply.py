@@ -16,8 +16,8 @@ from ledger.database.log import InFlight
 from ledger.events.commit import Policy
 from ledger.infrahub.errors import OutcomeUnknownError
 from ledger.plan.model import PlannedOperation
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.fakes.scripted_destination import refused, unknown
+from tests.support.harness.writer import RUN, Harness
 from tests.support.plans.committed import changed_tag, deleted_tag, tag
 
 CONVERGE = Policy(on_unknown="converge")

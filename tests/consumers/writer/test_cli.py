@@ -11,8 +11,8 @@ from ledger.app.planning.replan import compare_plans
 from ledger.app.runs.local_writer import RunWaiter
 from ledger.plan.describe import SecretFields
 from ledger.plan.model import RemovedObject
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.harness.cli import CommandLine
+from tests.support.harness.writer import RUN, Harness
 from tests.support.plans.committed import tag
 from tests.support.plans.operations import executed_delete
 from tests.support.waiting import until

@@ -13,8 +13,8 @@ from ledger.core.errors import UnavailableError
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.store.inbox import InboxQueries, RunCommand
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.fakes.scripted_destination import refused, unknown
+from tests.support.harness.writer import RUN, Harness
 from tests.support.plans.committed import deleted_tag, tag
 
 

@@ -15,9 +15,9 @@ from ledger.plan.errors import DeletesNotAllowedError
 from ledger.plan.model import PlannedOperation
 from producers.commit import build_commit
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.writer.harness import edit, get_id
 from tests.support.harness.lab import BY_NAME, NAME, Lab
 from tests.support.harness.pipeline import Pipeline, open_branch
+from tests.support.harness.writer import edit, get_id
 from tests.support.plans.operations import clear, create, delete, delete_nodes, executed_delete, one, update
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox

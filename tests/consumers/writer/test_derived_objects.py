@@ -10,10 +10,10 @@ import pytest
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.writer.harness import install_check_clock
 from tests.support.harness.cli import SYNC, TOKEN, CommandLine, reviewed
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline, open_branch
+from tests.support.harness.writer import install_check_clock
 from tests.support.plans.operations import delete_nodes, executed_delete
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox

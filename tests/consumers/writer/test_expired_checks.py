@@ -12,9 +12,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.writer.harness import CheckClock, install_check_clock
 from tests.support.harness.lab import Inventory, Lab
 from tests.support.harness.pipeline import operations
+from tests.support.harness.writer import CheckClock, install_check_clock
 
 CONVERGE = Policy(on_unknown="converge", allow_deletes=True)
 

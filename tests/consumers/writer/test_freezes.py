@@ -18,9 +18,8 @@ from ledger.kafka.settings import KafkaSettings
 from ledger.plan.model import PlannedOperation
 from ledger.store.inbox import MessageLocation
 from ledger.store.ledger import Ledger
-from tests.consumers.writer.harness import RUN, Harness
-from tests.consumers.writer.test_worker import serving, wait_until_applied, wait_until_idle
 from tests.support.fakes.scripted_destination import unknown
+from tests.support.harness.writer import RUN, Harness, serving, wait_until_applied, wait_until_idle
 from tests.support.ledgers.tampering import edit
 from tests.support.plans.committed import commit_of, in_order, save, tag
 from tests.support.waiting import until_true

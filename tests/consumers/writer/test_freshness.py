@@ -14,9 +14,9 @@ from ledger.events.commit import Policy
 from ledger.infrahub.errors import DestinationUnavailableError
 from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.writer.harness import edit, get_id
-from tests.producers.planner.test_later_days import NODES, Inventory, host, plan, ports, sync
+from tests.support.harness.later_days import NODES, Inventory, host, plan, ports, sync
 from tests.support.harness.pipeline import Pipeline, open_branch, operations
+from tests.support.harness.writer import edit, get_id
 from tests.support.plans.committed import cover, save
 from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox

@@ -25,8 +25,8 @@ from ledger.database.log import InFlight, Lease
 from ledger.events.commit import Policy
 from ledger.plan.model import PlannedOperation
 from ledger.store.append import WriterStore
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.fakes.scripted_destination import Answer, refused
+from tests.support.harness.writer import RUN, Harness
 from tests.support.ledgers.store import connection_to, expire_lease
 from tests.support.plans.committed import tag
 from tests.support.plans.operations import step

@@ -11,10 +11,10 @@ from ledger.events.commit import Policy
 from ledger.lifecycle.sync_status import SyncTarget
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.fakes.scripted_destination import unknown
 from tests.support.harness.lab import SCHEMA, Lab
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.writer import RUN, Harness
 from tests.support.plans.committed import tag
 from tests.support.plans.operations import update
 from tests.support.servers.sandbox import RunningSandbox

@@ -6,7 +6,7 @@ import pytest
 
 from consumers.writer.peer_ids import PeerRecorder, collect_peer_ids
 from ledger.plan.model import RelationshipReference
-from tests.consumers.writer.harness import Harness
+from tests.support.harness.writer import Harness
 from tests.support.plans.committed import tag
 
 

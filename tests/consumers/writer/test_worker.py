@@ -14,43 +14,16 @@ from structlog.testing import capture_logs
 from consumers.writer.control import wait_for_any
 from consumers.writer.settings import Failpoint, WriterHooks
 from consumers.writer.worker import Worker
-from consumers.writer.writer import BindingWriter
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ConfigurationError, UnavailableError
 from ledger.database.errors import LedgerUnavailableError
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.responses import ResponseCause
 from ledger.store.workers import WorkerQueries
-from tests.consumers.writer.harness import RUN, Harness
 from tests.support.fakes.scripted_destination import ScriptedDestination, refused, unknown
+from tests.support.harness.writer import RUN, Harness, serving, wait_until_applied, wait_until_idle
 from tests.support.plans.committed import tag
 from tests.support.waiting import until, until_true
-
-
-@asynccontextmanager
-async def serving(harness: Harness, writers: Sequence[BindingWriter] = ()) -> AsyncIterator[Worker]:
-    worker, stop = Worker(harness.dsn, writers or [harness.create_writer()]), asyncio.Event()
-    task = asyncio.create_task(worker.run_until(harness.ledger, stop))
-    try:
-        yield worker
-    finally:
-        stop.set()
-        await task
-
-
-async def wait_until_applied(harness: Harness, run_id: str = RUN) -> None:
-    async def is_applied() -> bool:
-        return "run.applied" in await harness.kinds(run_id)
-
-    await until_true(is_applied)
-
-
-async def wait_until_idle(harness: Harness) -> None:
-    async def is_idle() -> bool:
-        row = await harness.ledger.bindings.get(harness.binding)
-        return row is not None and row.writer_epoch > 0 and row.lease_owner is None
-
-    await until_true(is_idle)
 
 
 def create_neighbour(harness: Harness) -> Harness:

@@ -10,12 +10,12 @@ import pytest
 from ledger.infrahub import server
 from ledger.infrahub.gateway import InfrahubGateway
 from ledger.store.ledger import Ledger
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.cli import (
     CONFIGURATION,
     CommandLine,
     make_tags,
 )
+from tests.support.harness.workers import run_worker
 from tests.support.permissions import parse_permission, read_documented_role
 from tests.support.servers.logged_source import LoggedServer, build_permission
 from tests.support.servers.postgres import run_in_thread

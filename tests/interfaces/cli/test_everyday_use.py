@@ -7,8 +7,8 @@ import pytest
 from ledger.app.sync.retention import KEPT_RUNS
 from ledger.review.resources import SUMMARY_LIMIT
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.interfaces.cli.test_sync import NO_ENVIRONMENT, write_destination_into_file
 from tests.support.harness.cli import CommandLine, make_tags, reviewed
+from tests.support.harness.declared_destination import NO_ENVIRONMENT, write_destination_into_file
 
 INTERNALS = ("tier", "claims", "position", "format", "freshness", "checksum", "remove", "not attempted")
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.cli import CommandLine, make_tags, reviewed
+from tests.support.harness.workers import run_worker
 
 pytestmark = pytest.mark.slow
 

@@ -13,10 +13,10 @@ from ledger.app.sync.schedules import trigger_sync
 from ledger.app.tokens import Role, create_token
 from ledger.database.errors import DestinationFrozenError
 from scripts.servers.sandbox import FaultRule
-from tests.consumers.schedules.test_workers import wait_until
-from tests.ledger.held_changes.test_decisions import hold_deletes
 from tests.support.harness.cli import SYNC, CommandLine, make_tags, reviewed
+from tests.support.harness.held_deletes import hold_deletes
 from tests.support.harness.installation import NAME, Installation
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 

@@ -18,14 +18,14 @@ from ledger.app.sync.schedules import declare_sync, pause_sync
 from ledger.app.sync.status import list_syncs
 from ledger.app.tokens import Role, create_token
 from ledger.core.errors import ForbiddenError
-from tests.interfaces.web.browser import NARROW, chromium, open_window
-from tests.interfaces.web.network import strip_tags
 from tests.support.harness.cli import CONFIGURATION, TOKEN, CommandLine, reviewed
 from tests.support.harness.installation import NAME, Installation
 from tests.support.ledgers.feed import read_operations
 from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, Served, listening, served
+from tests.support.web.browser import NARROW, chromium, open_window
+from tests.support.web.network import strip_tags
 from tests.support.web.visitors import hidden_fields, visitor
 
 pytestmark = pytest.mark.slow

@@ -18,13 +18,7 @@ from tests.support.harness.cli import (
     reviewed,
     run_main,
 )
-
-NO_ENVIRONMENT = {"INFRAHUB_ADDRESS": "", "INFRAHUB_API_TOKEN": "", "INFRAHUB_DEFAULT_BRANCH": ""}
-
-
-def write_destination_into_file(cli: CommandLine) -> None:
-    settings = json.dumps({"url": cli.sandbox.url, "token": TOKEN, "branch": cli.branch})
-    (cli.folder / "config.yml").write_text(CONFIGURATION.replace("infrahub\n", f"infrahub\n  settings: {settings}\n"))
+from tests.support.harness.declared_destination import NO_ENVIRONMENT, write_destination_into_file
 
 
 @pytest.mark.rules("C3", "C50", "H30")

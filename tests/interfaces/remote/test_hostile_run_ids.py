@@ -9,9 +9,9 @@ from typing import Any
 
 import pytest
 
-from tests.consumers.service.workers import run_service
 from tests.interfaces.remote.service import Service
 from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine, hold_database, make_tags, reviewed
+from tests.support.harness.workers import run_service
 from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import make_tokens

@@ -16,8 +16,8 @@ import pytest
 from ledger.app.tokens import Role
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import free_ports
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.cli import CommandLine
+from tests.support.harness.workers import run_worker
 from tests.support.proxies.tls import write_certificates
 from tests.support.servers.postgres import run_in_thread
 from tests.support.web.api import make_tokens

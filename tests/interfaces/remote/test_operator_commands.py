@@ -15,9 +15,9 @@ from ledger.app.producer_backend.client import ApiClient
 from ledger.app.producer_backend.versions import VERSION
 from ledger.app.tokens import Role
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.consumers.service.workers import run_service
 from tests.interfaces.remote.service import Service
 from tests.support.harness.cli import SCHEMA, SYNC, TOKEN, CommandLine, hold_database, make_tags, reviewed, run_main
+from tests.support.harness.workers import run_service
 from tests.support.servers.postgres import run_in_thread
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import make_tokens

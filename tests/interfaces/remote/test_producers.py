@@ -19,7 +19,6 @@ from ledger.plan.manifest import PlanHeader
 from scripts.paths import ROOT
 from scripts.servers.kafka_broker import free_ports
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.consumers.service.workers import run_service
 from tests.interfaces.remote.service import Service
 from tests.support.harness.cli import (
     PLAN,
@@ -33,6 +32,7 @@ from tests.support.harness.cli import (
     reviewed,
     run_main,
 )
+from tests.support.harness.workers import run_service
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.logged_source import serve_sites
 from tests.support.servers.postgres import run_in_thread

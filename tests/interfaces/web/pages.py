@@ -2,7 +2,7 @@
 
 from urllib.parse import quote
 
-from tests.interfaces.web.scenario import ENDLESS, OBJECT_PAGES, PICTURE, REVERSED, SCRIPT, SITE_PAGE
+from tests.support.web.scenario import ENDLESS, OBJECT_PAGES, PICTURE, REVERSED, SCRIPT, SITE_PAGE
 
 _RUN = "/bindings/1/runs/run-hostile"
 

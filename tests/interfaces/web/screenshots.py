@@ -14,11 +14,11 @@ from playwright.async_api import Page
 from ledger.app.context import Context
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role
-from tests.interfaces.web.browser import NARROW, SCHEMES, WIDE, chromium, open_window
-from tests.interfaces.web.conftest import copy_database
 from tests.interfaces.web.pages import EMPTY_PAGES, PAGES
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import listening, served
+from tests.support.web.browser import NARROW, SCHEMES, WIDE, chromium, open_window
+from tests.support.web.sites import copy_database
 
 
 async def take_screenshots(dsns: dict[str, str], names: Sequence[str], folder: Path) -> None:

@@ -17,8 +17,8 @@ from ledger.web import dashboard
 from ledger.web.application import MAX_BODY_BYTES, SECURITY_HEADERS
 from ledger.web.auth import LoginThrottle
 from ledger.web.dashboard.login import MAX_LOGIN_BYTES
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite
 from tests.support.web.api import BASE, Served, served
+from tests.support.web.sites import SHARED_LOOP, WritableSite
 from tests.support.web.visitors import visitor
 
 pytestmark = SHARED_LOOP

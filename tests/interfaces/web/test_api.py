@@ -10,11 +10,11 @@ from ledger.app.tokens import Role
 from ledger.core.errors import UnavailableError
 from ledger.projections.projector import Projector
 from ledger.web.pagination import encode_cursor
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite
-from tests.interfaces.web.scenario import OBJECT_PAGES
 from tests.support.ledgers.audit_scenario import TAG
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served
+from tests.support.web.scenario import OBJECT_PAGES
+from tests.support.web.sites import SHARED_LOOP, WritableSite
 
 pytestmark = SHARED_LOOP
 

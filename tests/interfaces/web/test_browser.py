@@ -8,12 +8,12 @@ import pytest_asyncio
 from playwright.async_api import expect
 
 from ledger.app.tokens import Role
-from tests.interfaces.web.browser import NARROW, TIMEOUT, WIDE, MonitoredPage, chromium, open_window
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite
 from tests.interfaces.web.pages import PAGES
-from tests.interfaces.web.scenario import make_small_plan
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.web.api import listening
+from tests.support.web.browser import NARROW, TIMEOUT, WIDE, MonitoredPage, chromium, open_window
+from tests.support.web.scenario import make_small_plan
+from tests.support.web.sites import SHARED_LOOP, WritableSite
 
 pytestmark = [pytest.mark.browser, SHARED_LOOP]
 expect.set_options(timeout=TIMEOUT)

@@ -21,10 +21,10 @@ from ledger.lifecycle.sync_status import SyncTarget
 from ledger.store.inbox import InboxQueries
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunQueries
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.recorded_runs import make_plan
 from tests.support.web.api import BASE, Served, served
+from tests.support.web.sites import SHARED_LOOP, WritableSite
 from tests.support.web.visitors import hidden_fields, visitor
 
 pytestmark = SHARED_LOOP

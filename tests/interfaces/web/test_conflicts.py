@@ -12,13 +12,13 @@ import pytest_asyncio
 from ledger.app.tokens import Role
 from ledger.lifecycle.sync_status import OpenProblem, SyncTarget
 from ledger.plan.claims import ClaimChange
-from tests.interfaces.web.browser import NARROW, WIDE, chromium, open_window
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite
-from tests.interfaces.web.scenario import PICTURE, SCRIPT
-from tests.ledger.projections.tags import RED, Tags, claim, enrich
 from tests.support.ledgers.recorded_runs import BINDING, recorder
+from tests.support.ledgers.tags import RED, Tags, claim, enrich
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import Served, listening, served
+from tests.support.web.browser import NARROW, WIDE, chromium, open_window
+from tests.support.web.scenario import PICTURE, SCRIPT
+from tests.support.web.sites import SHARED_LOOP, WritableSite
 from tests.support.web.visitors import visitor
 
 pytestmark = SHARED_LOOP

@@ -17,16 +17,16 @@ from ledger.events.bodies.runs import PlanRefused
 from ledger.plan.model import RemovedObject
 from ledger.web.dashboard.home import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.rendering import format_datetime_input
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite, copy_database
 from tests.interfaces.web.pages import EMPTY_PAGES, PAGES
-from tests.interfaces.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT, make_small_plan, record_outcome
-from tests.ledger.projections.tags import Tags
 from tests.support.ledgers.audit_scenario import changed_tag, commit, make_covered_plan, tag
 from tests.support.ledgers.recorded_runs import recorder
 from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tags import Tags
 from tests.support.plans.operations import delete, executed_delete, step
 from tests.support.servers.postgres import PostgresServer
 from tests.support.web.api import BASE, Served, served
+from tests.support.web.scenario import OBJECT_PAGES, PICTURE, SCRIPT, make_small_plan, record_outcome
+from tests.support.web.sites import SHARED_LOOP, WritableSite, copy_database
 from tests.support.web.visitors import visitor
 
 pytestmark = SHARED_LOOP

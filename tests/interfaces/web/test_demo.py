@@ -17,7 +17,7 @@ from playwright.async_api import expect
 from examples.demo.dashboard.scenario import DISPUTED_SWITCH, EDITED_SWITCH, RETIRED_ROUTER
 from examples.demo.environment import get_ledger_directory
 from scripts.paths import ROOT
-from tests.interfaces.web.browser import NARROW, SCHEMES, TIMEOUT, MonitoredPage, chromium, open_window
+from tests.support.web.browser import NARROW, SCHEMES, TIMEOUT, MonitoredPage, chromium, open_window
 
 
 @contextmanager

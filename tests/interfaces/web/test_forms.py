@@ -15,12 +15,12 @@ from ledger.app.context import Context
 from ledger.app.tokens import Role
 from ledger.events.run_state import RunState
 from scripts.paths import ROOT
-from tests.interfaces.web.browser import TIMEOUT, MonitoredPage, chromium, open_window
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.installation import Installation
 from tests.support.harness.network import Network, cli_with_device_in_port_key, get_request
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.web.api import listening, served
+from tests.support.web.browser import TIMEOUT, MonitoredPage, chromium, open_window
 
 __all__ = ["cli_with_device_in_port_key"]
 

@@ -5,8 +5,8 @@ import html
 import re
 
 from ledger.app.tokens import Role
-from tests.interfaces.web.conftest import SHARED_LOOP
 from tests.support.web.api import BASE, Served
+from tests.support.web.sites import SHARED_LOOP
 from tests.support.web.visitors import visitor
 
 pytestmark = SHARED_LOOP

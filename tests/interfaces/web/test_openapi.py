@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 from typing import Any
 
-from tests.interfaces.web.conftest import SHARED_LOOP
 from tests.support.web.api import Served
+from tests.support.web.sites import SHARED_LOOP
 
 pytestmark = SHARED_LOOP
 

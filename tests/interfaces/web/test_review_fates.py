@@ -5,9 +5,9 @@ import re
 from ledger.app.admin.freezes import freeze_destination
 from ledger.app.tokens import Role
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.interfaces.web.network import approver, net, read_groups, reject_group, request_deletes, strip_tags
 from tests.support.harness.network import CABLE, Network, cli_with_device_in_port_key, get_request
 from tests.support.web.api import BASE, served
+from tests.support.web.network import approver, net, read_groups, reject_group, request_deletes, strip_tags
 from tests.support.web.visitors import Visitor, visitor
 
 __all__ = ["approver", "cli_with_device_in_port_key", "net"]

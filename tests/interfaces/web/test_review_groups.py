@@ -2,9 +2,9 @@
 
 import pytest
 
-from tests.interfaces.web.network import approver, net, read_groups, reject_group, request_deletes, strip_tags
 from tests.support.harness.network import CABLE, Network, cli_with_device_in_port_key, get_request
 from tests.support.web.api import BASE
+from tests.support.web.network import approver, net, read_groups, reject_group, request_deletes, strip_tags
 from tests.support.web.visitors import Visitor
 
 __all__ = ["approver", "cli_with_device_in_port_key", "net"]

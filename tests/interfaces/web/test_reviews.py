@@ -11,11 +11,11 @@ import pytest
 from ledger.app.planning import review_pages
 from ledger.app.tokens import Role
 from ledger.review.listing import ChangeList
-from tests.interfaces.web.conftest import SHARED_LOOP, WritableSite
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.ledgers.recorded_runs import make_commit, make_plan, recorder
 from tests.support.plans.committed import save
 from tests.support.web.api import BASE, Served, served
+from tests.support.web.sites import SHARED_LOOP, WritableSite
 from tests.support.web.visitors import visitor
 
 pytestmark = SHARED_LOOP

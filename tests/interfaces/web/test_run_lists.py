@@ -13,9 +13,9 @@ from ledger.app.tokens import Role
 from ledger.events.run_state import RunState
 from ledger.plan.model import PlannedOperation, RemovedObject
 from ledger.store.runs import AppliedOperation
-from tests.ledger.projections.tags import Tags
 from tests.support.ledgers.audit_scenario import changed_tag, make_covered_plan, tag
 from tests.support.ledgers.recorded_runs import recorder
+from tests.support.ledgers.tags import Tags
 from tests.support.plans.operations import create, delete, executed_delete, step, update
 from tests.support.web.api import BASE, Served, served
 from tests.support.web.visitors import visitor

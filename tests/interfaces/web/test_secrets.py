@@ -36,7 +36,6 @@ from ledger.plan.describe import SENSITIVE
 from ledger.store.ledger import Ledger
 from ledger.web import dashboard
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.interfaces.web.conftest import SHARED_LOOP
 from tests.support.harness.lab import BY_NAME, NAME, Lab
 from tests.support.harness.pipeline import open_branch
 from tests.support.plans.operations import create
@@ -44,6 +43,7 @@ from tests.support.plans.sandbox_schema import attribute, kind
 from tests.support.servers.postgres import PostgresServer
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, Served, served
+from tests.support.web.sites import SHARED_LOOP
 from tests.support.web.visitors import visitor
 
 pytestmark = [SHARED_LOOP, pytest.mark.slow, pytest.mark.rules("G12")]

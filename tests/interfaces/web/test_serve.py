@@ -10,8 +10,8 @@ import httpx
 import pytest
 
 from ledger.app.context import get_current_user
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.cli import CommandLine
+from tests.support.harness.workers import run_worker
 from tests.support.servers.webhook import SECRET, Webhook
 from tests.support.web.visitors import hidden_fields
 

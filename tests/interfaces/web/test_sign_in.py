@@ -21,10 +21,10 @@ from ledger.core.http_server import get_listener_url, listen
 from ledger.store.ledger import Ledger
 from ledger.web.oidc import CALLBACK_PATH, read_person, verify_id_token
 from scripts.servers.identity_provider import CLIENT_ID, run_provider
-from tests.interfaces.web.browser import NARROW, TIMEOUT, MonitoredPage, chromium, open_window
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 from tests.support.servers.identity_providers import CLIENT_SECRET, GROUPS, PASSWORD, run_keycloak
 from tests.support.web.api import BASE, ORIGIN, Served, listening, served
+from tests.support.web.browser import NARROW, TIMEOUT, MonitoredPage, chromium, open_window
 from tests.support.web.visitors import Visitor, visitor
 
 KEYCLOAK_HOME = os.environ.get("KEYCLOAK_HOME")

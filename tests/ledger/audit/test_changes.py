@@ -1,7 +1,6 @@
 """The history of a period, its CSV and the audit report."""
 
 import csv
-import html
 import io
 import re
 from datetime import timedelta
@@ -14,52 +13,30 @@ from pydantic import SecretStr
 from ledger.app.tokens import generate_token
 from ledger.audit.bounds import parse_bound
 from ledger.audit.history import changes
-from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter
+from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes
 from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.integrity.checkpoint import publish_checkpoint
 from ledger.audit.integrity.keys import KeyFolder
-from ledger.audit.report.render import stream_report
 from ledger.core.errors import NotFoundError, UsageError
 from ledger.core.principal import Principal
 from ledger.events.bodies.destination import LossAccepted
 from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.events.catalog import EventKind
 from ledger.plan.holds import Hold, HoldCause
-from ledger.store.changes import Selection
 from ledger.store.ledger import Ledger
-from tests.ledger.projections.tags import Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
 from tests.support.ledgers.branches import close_branch, open_branch
+from tests.support.ledgers.change_reports import ALL, read, read_report, select
 from tests.support.ledgers.recorded_runs import BINDING, Recorder
+from tests.support.ledgers.tags import Tags, claim, delete_tags
 from tests.support.ledgers.tampering import edit
 from tests.support.plans.operations import create, update
-
-ALL = ChangeFilter()
 
 
 @pytest.fixture(autouse=True)
 def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:
     """End pages in the middle of writes."""
     monkeypatch.setattr(changes, "PAGE_SIZE", 2)
-
-
-async def select(ledger: Ledger, where: ChangeFilter) -> list[Selection]:
-    await ledger.projections.catch_up()
-    return await resolve_filter(ledger, (await ledger.bindings.list_all())[:1], where)
-
-
-async def read(ledger: Ledger, where: ChangeFilter = ALL) -> list[FieldChange]:
-    return [change async for page in iter_pages(ledger, await select(ledger, where)) for change in page]
-
-
-async def read_report(ledger: Ledger, where: ChangeFilter = ALL) -> dict[str, str]:
-    """Return the text of each section by its id, the red notice under "failure", and the whole report under "all"."""
-    [selection] = await select(ledger, where)
-    document = "".join([chunk async for chunk in stream_report(ledger, where, selection)])
-    assert not re.search(r"<script|<img|<link|\u202e", document)
-    parts = [("all", document), *re.findall(r'<section id="(\w+)">(.*?)</section>', document, re.DOTALL)]
-    parts += re.findall(r'<div class="(failure)">(.*?)</div>', document, re.DOTALL)
-    return {name: " ".join(html.unescape(re.sub(r"<[^>]*>", " ", part)).split()) for name, part in parts}
 
 
 @pytest.mark.rules("G5")

@@ -12,9 +12,9 @@ from ledger.core.schema import parse_schema
 from ledger.events.bodies.destination import SchemaRecorded
 from ledger.ownership.field_history import FieldHistory
 from ledger.plan.model import PlannedOperation, RelationshipReference, RemovedObject
-from tests.ledger.projections.tags import Tags, claim
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.ledgers.recorded_runs import Recorder
+from tests.support.ledgers.tags import Tags, claim
 from tests.support.plans.operations import create, executed_delete, one, update
 from tests.support.plans.sandbox_schema import kind, relationship
 

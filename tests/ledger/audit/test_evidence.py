@@ -1,60 +1,25 @@
 """What the history takes from a plan: old values, names and the authors of edits."""
 
-import csv
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from ledger.app.reports.drift import find_drift
-from ledger.audit.history.changes import ChangeFilter, FieldChange, iter_pages, list_changes, resolve_filter
-from ledger.audit.history.csv_file import stream_csv
 from ledger.audit.history.object_history import get_history
-from ledger.audit.report.render import stream_report
 from ledger.events.commit import Policy
 from ledger.lifecycle.held_changes import fingerprint_plan
 from ledger.plan.coverage import CoverageLine, Difference, MappingEntry, Providers
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import load_plan_artifact
 from ledger.review.listing import ChangeList
-from ledger.store.changes import Selection
-from ledger.store.ledger import Ledger
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.support.harness.lab import Inventory, Lab, review
+from tests.support.harness.lab_audit import ALL, edit_host, hosts, read_changes, read_report_and_last_row, select
 from tests.support.plans.committed import save
 from tests.support.plans.operations import delete_nodes, executed_delete, one, update
 
 UNCHECKED = Policy(freshness="none")
-ALL = ChangeFilter()
-
-
-def hosts(**fields: Any) -> Inventory:
-    return {"Campus": {"ams": {}, "ber": {}}, "Tag": {"red": {}, "blue": {}}, "Host": {"h": fields}}
-
-
-def edit_host(lab: Lab, account: str, **fields: Any) -> None:
-    lab.pipeline.sandbox.store.update(lab.find("h").id, fields, branch=lab.pipeline.branch, account=account)
-
-
-async def select(lab: Lab, ledger: Ledger, where: ChangeFilter = ALL) -> Selection:
-    row = await ledger.bindings.get(lab.pipeline.binding)
-    assert row is not None
-    [selection] = await resolve_filter(ledger, [row], where)
-    return selection
-
-
-async def read_changes(lab: Lab, where: ChangeFilter = ALL) -> list[FieldChange]:
-    async with lab.pipeline.open_ledger() as ledger:
-        changes = await list_changes(ledger, await select(lab, ledger, where))
-    return [change for change in changes if change.action != "create"]
-
-
-async def read_report_and_last_row(lab: Lab) -> tuple[str, dict[str, str]]:
-    async with lab.pipeline.open_ledger() as ledger:
-        selection = await select(lab, ledger)
-        report = "".join([chunk async for chunk in stream_report(ledger, ALL, selection)])
-        table = "".join([chunk async for chunk in stream_csv(iter_pages(ledger, [selection]))])
-    return report, list(csv.DictReader(table.splitlines()))[-1]
 
 
 def forge(lab: Lab, operation: PlannedOperation, observed: dict[str, Any], **peer_ids: list[str]) -> Path:

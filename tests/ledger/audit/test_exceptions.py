@@ -21,9 +21,9 @@ from ledger.events.commit import Policy
 from ledger.store.runs import RunFilter
 from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer
-from tests.ledger.audit.test_evidence import ALL, read_changes, select
 from tests.support.harness.delivery import PROPOSE, DeliveryLab, hosts
 from tests.support.harness.lab import BY_NAME, NAME, NODES, SCHEMA, Inventory, Lab
+from tests.support.harness.lab_audit import ALL, read_changes, select
 from tests.support.harness.pipeline import Pipeline, open_branch
 from tests.support.plans.operations import delete_nodes, executed_delete
 from tests.support.plans.sandbox_schema import attribute, kind

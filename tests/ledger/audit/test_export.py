@@ -6,7 +6,6 @@ import re
 import shutil
 import subprocess
 import sys
-from collections.abc import Callable
 from pathlib import Path
 
 import pyarrow.parquet as pq
@@ -22,6 +21,7 @@ from ledger.database.log import BindingRow
 from ledger.store.ledger import Ledger
 from scripts.paths import ROOT
 from tests.support.ledgers.audit_scenario import CREATED, commit, create_audit_database, make_covered_plan, tag
+from tests.support.ledgers.forgeries import FORGERIES, replace_in
 from tests.support.ledgers.recorded_runs import Recorder
 from tests.support.ledgers.tampering import edit
 from tests.support.servers.postgres import PostgresServer
@@ -60,24 +60,6 @@ async def verify_signed(export: Path, keys: list[PublicKey]) -> VerifyReport:
     return await verify_export(export, checkpoints=[checkpoint], keys=keys)
 
 
-def replace_in(path: Path, old: str, new: str) -> None:
-    text = path.read_text(encoding="utf-8")
-    assert old in text
-    path.write_text(text.replace(old, new, 1), encoding="utf-8")
-
-
-def edit_events(export: Path, change: Callable[[list[str]], list[str]]) -> None:
-    path = export / "events.ndjson"
-    path.write_text("".join(change(path.read_text(encoding="utf-8").splitlines(keepends=True))), encoding="utf-8")
-
-
-def truncate_consistently(export: Path) -> None:
-    edit_events(export, lambda lines: lines[:7])
-    last = json.loads((export / "events.ndjson").read_bytes().splitlines()[-1])
-    manifest = json.loads((export / "manifest.json").read_bytes())
-    (export / "manifest.json").write_text(json.dumps(manifest | {"head_position": 7, "head_hash": last["hash"]}))
-
-
 @pytest.mark.rules("G8")
 @pytest.mark.main_scenario
 async def test_export_is_verified_against_its_checkpoint(export: Path, key: PublicKey, keys: KeyFolder) -> None:
@@ -96,19 +78,6 @@ def test_export_has_the_exact_bytes_of_each_plan(export: Path) -> None:
     folder = export / "plans" / CREATED.run_id
     assert (folder / "manifest.json").read_bytes() == CREATED.manifest
     assert (folder / "operations.jsonl").read_bytes() == b"".join(CREATED.lines)
-
-
-FORGERIES: dict[str, tuple[Callable[[Path], object], Check]] = {
-    "edited event": (lambda export: replace_in(export / "events.ndjson", "ticket 7", "ticket 8"), Check.CHAIN),
-    "removed event": (lambda export: edit_events(export, lambda lines: lines[:3] + lines[4:]), Check.CHAIN),
-    "truncated log": (truncate_consistently, Check.CHECKPOINTS),
-    "repeated key": (lambda export: replace_in(export / "events.ndjson", '"kind":', '"kind":"x","kind":'), Check.CHAIN),
-    "wrong type": (lambda export: replace_in(export / "events.ndjson", '"ordinal":0', '"ordinal":[]'), Check.CHAIN),
-    "not an object": (lambda export: edit_events(export, lambda lines: [*lines, "[]\n"]), Check.CHAIN),
-    "no events": (lambda export: (export / "events.ndjson").unlink(), Check.CHAIN),
-    "edited plan": (lambda export: replace_in(export / "plans/run-update/operations.jsonl", "warm", "x"), Check.PLANS),
-    "removed plan": (lambda export: shutil.rmtree(export / "plans/run-update"), Check.PLANS),
-}
 
 
 @pytest.mark.rules("G8")

@@ -13,11 +13,11 @@ from ledger.events.bodies.operations import Effect, WriteObserved
 from ledger.events.catalog import EventKind
 from ledger.events.envelope import new_outcome
 from ledger.plan.coverage import SourceEdit
-from tests.ledger.projections.tags import RED, Tags, delete_tags
 from tests.support.ledgers import audit_scenario
 from tests.support.ledgers.audit_scenario import TAG, tag
 from tests.support.ledgers.branches import close_branch, open_branch
 from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder, make_plan
+from tests.support.ledgers.tags import RED, Tags, delete_tags
 from tests.support.plans.operations import create, one, update
 
 

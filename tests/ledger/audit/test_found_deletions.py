@@ -10,8 +10,8 @@ from ledger.core.exit_codes import ExitCode
 from ledger.plan.claims import ClaimChange
 from ledger.plan.ids import TargetId
 from ledger.plan.saved import read_saved_plan
-from tests.ledger.audit.test_found_values import read_states
 from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.lab_audit import read_states
 from tests.support.harness.network import Network, cli, net
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor

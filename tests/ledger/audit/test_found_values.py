@@ -15,10 +15,11 @@ from ledger.cli.replay import _describe_object
 from ledger.database.connections import Session
 from ledger.plan.describe import SENSITIVE
 from ledger.store.history import END_OF_LOG
-from tests.producers.ownership.test_renamed_fields import build_schema, change_schema
 from tests.support.harness.lab import Inventory, Lab
+from tests.support.harness.lab_audit import read_states
 from tests.support.harness.network import Network, cli, net
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.renamed_fields import build_schema, change_schema
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor
@@ -44,11 +45,6 @@ async def read_history(lab: Lab, **page: int) -> History:
 async def read_blame(lab: Lab, at: int | None = None) -> Blame:
     async with lab.pipeline.open_ledger() as ledger:
         return await get_blame(ledger, await get_node(ledger, lab.pipeline.binding_id, lab.find("h").id), at=at)
-
-
-async def read_states(lab: Lab, at: int = END_OF_LOG) -> list[dict[str, Any]]:
-    async with lab.pipeline.open_ledger() as ledger:
-        return [state.to_dict() for state in await list_states(ledger, lab.pipeline.binding_id, at)]
 
 
 def list_found(history: History) -> list[tuple[str, Any]]:

@@ -2,29 +2,17 @@
 
 import pytest
 
-from ledger.audit.history.lookup import find_nodes
-from ledger.audit.history.object_history import Blame, History, get_blame, get_history
+from ledger.audit.history.object_history import History, get_history
 from ledger.audit.history.state import list_states
-from ledger.plan.selectors import parse_selector
-from ledger.store.history import END_OF_LOG, Node
+from ledger.store.history import END_OF_LOG
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.audit_scenario import CREATED, DELETED, make_covered_plan, tag
+from tests.support.ledgers.blame import find, read_blame
 from tests.support.ledgers.recorded_runs import Recorder
-
-
-async def find(ledger: Ledger, name: str) -> Node:
-    await ledger.projections.catch_up()
-    [row] = await ledger.bindings.list_all()
-    [node] = await find_nodes(ledger, [row.id], parse_selector([name]))
-    return node
 
 
 async def read_history(ledger: Ledger, name: str) -> History:
     return await get_history(ledger, await find(ledger, name))
-
-
-async def read_blame(ledger: Ledger, name: str, at: int | None = None) -> Blame:
-    return await get_blame(ledger, await find(ledger, name), at=at)
 
 
 @pytest.mark.rules("G3", "H16")

@@ -8,7 +8,7 @@ from pydantic import SecretStr, TypeAdapter
 from ledger.app.tokens import Role
 from ledger.audit.history.keeps import KeptObject
 from ledger.audit.history.object_history import History
-from tests.ledger.held_changes.test_kept_objects import drop_and_reject, net, policy, token
+from tests.support.harness.keeps import drop_and_reject, net, policy, token
 from tests.support.harness.network import CABLE, Network, cli, get_request
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor

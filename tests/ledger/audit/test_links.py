@@ -21,10 +21,10 @@ from ledger.projections.names import Name
 from ledger.store.ledger import Ledger
 from producers.planner.result import Plan
 from scripts.servers.sandbox import FaultAnswer, FaultRule
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.delivery import PROPOSE, DeliveryLab
 from tests.support.harness.lab import BY_NAME, NAME, Inventory
 from tests.support.harness.pipeline import Pipeline, operations
+from tests.support.harness.reverts import RevertLab
 from tests.support.ledgers.feed_copy import build_copy, read_operations
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import attribute, kind, relationship

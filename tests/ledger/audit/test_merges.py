@@ -13,38 +13,17 @@ from ledger.audit.history.state import list_state_changes
 from ledger.audit.integrity.export import export_binding, verify_export
 from ledger.audit.integrity.results import Check
 from ledger.audit.integrity.verify import verify_binding
-from ledger.core.binding import DestinationBinding
 from ledger.core.errors import TamperingError
 from ledger.store.history import END_OF_LOG
 from ledger.store.ledger import Ledger
-from tests.ledger.projections.tags import BLUE, RED, Tags, delete_tags
-from tests.support.ledgers.audit_scenario import changed_tag, tag
-from tests.support.ledgers.branches import MERGED_AT, close_branch, open_branch
-from tests.support.ledgers.recorded_runs import BINDING, Recorder, copy_scenario
+from tests.support.ledgers.branches import MERGED_AT
+from tests.support.ledgers.merges import BRANCH, record_merges
+from tests.support.ledgers.recorded_runs import BINDING, copy_scenario
+from tests.support.ledgers.tags import BLUE, RED
 from tests.support.ledgers.tampering import edit
 from tests.support.servers.postgres import PostgresServer
 
-BRANCH = DestinationBinding(
-    url=BINDING.url, branch="team/" + "東京" * 20
-)  # Too long for a file name once it is quoted.
 MAIN_ID = 1
-
-
-async def record_merges(recording: Recorder) -> None:
-    """Create red and blue. Then use one branch name three times: to recolor red twice, in vain, and to delete blue."""
-    await Tags(recording).run("a", tag("red", color="1"), tag("blue"))
-    binding_id = await recording.ledger.bindings.register(BRANCH)
-    lease = await recording.writer.claim(binding_id, owner="tests", ttl=60, settle=0, host="host")
-    branch = Tags(Recorder(recording.ledger, recording.writer, binding_id, lease, BRANCH), runs=10)
-    for colors, merged in [(["2", "3"], True), (["never"], False)]:
-        await open_branch(branch.recording, recording)
-        for color in colors:
-            await branch.run("a", changed_tag("red", color=color), observed={"red": {"color": "old"}})
-        await close_branch(branch.recording, recording, merged=merged)
-    await open_branch(branch.recording, recording)
-    await branch.run("a", delete_tags("blue"))
-    await close_branch(branch.recording, recording)
-    await recording.ledger.projections.catch_up()
 
 
 @pytest.fixture

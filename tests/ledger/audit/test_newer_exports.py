@@ -29,10 +29,10 @@ from ledger.events.envelope import StoredEvent
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.manifest import artifact_digest, plan_checksum
 from ledger.store.ledger import Ledger
-from tests.ledger.audit.test_export import FORGERIES, replace_in
 from tests.support.harness.cli import CommandLine
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, record_audit_scenario, tag
 from tests.support.ledgers.branches import close_branch, open_branch
+from tests.support.ledgers.forgeries import FORGERIES, replace_in
 from tests.support.ledgers.recorded_runs import BINDING, Recorder, copy_scenario
 from tests.support.servers.postgres import PostgresServer
 

@@ -14,8 +14,8 @@ from ledger.core.principal import Principal
 from ledger.events.catalog import EventKind
 from ledger.plan.selectors import parse_selector
 from ledger.store.ledger import Ledger
-from tests.ledger.sql.test_reference import QUERIES
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
+from tests.support.ledgers.documented_queries import QUERIES
 from tests.support.ledgers.recorded_runs import Recorder, copy_scenario
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer

@@ -16,12 +16,12 @@ from ledger.events.bodies.branches import DeliveryStarted
 from ledger.events.bodies.runs import Freshness, PlanRefused, RunResumed, RunStarted
 from ledger.events.catalog import EventKind
 from ledger.events.commit import Policy
-from tests.ledger.audit.test_changes import ALL, read, read_report, select
-from tests.ledger.audit.test_evidence import edit_host, hosts, read_changes, read_report_and_last_row
-from tests.ledger.audit.test_history import read_blame
 from tests.support.harness.lab import Lab
+from tests.support.harness.lab_audit import edit_host, hosts, read_changes, read_report_and_last_row
 from tests.support.ledgers.audit_scenario import commit, make_covered_plan, tag
+from tests.support.ledgers.blame import read_blame
 from tests.support.ledgers.branches import close_branch, open_branch
+from tests.support.ledgers.change_reports import ALL, read, read_report, select
 from tests.support.ledgers.recorded_runs import BINDING, Recorder
 
 PLAN = make_covered_plan("run-1", "netbox", [tag(name) for name in ("red", "blue", "green", "pink")], message="CHG-5")

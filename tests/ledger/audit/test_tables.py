@@ -18,19 +18,17 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from ledger.audit.integrity.export import export_binding, open_export, verify_export
-from ledger.audit.integrity.projections import verify_projections
-from ledger.audit.integrity.results import VerifyReport
-from ledger.audit.integrity.verify import verify_binding
 from ledger.core.errors import TamperingError
 from ledger.database.errors import StoreError
 from ledger.store import snapshots
 from ledger.store.ledger import Ledger
 from ledger.store.snapshots import RELATIONS
-from tests.ledger.audit.test_merges import record_merges
 from tests.support.ledgers.audit_scenario import make_covered_plan, tag
-from tests.support.ledgers.recorded_runs import BINDING, Recorder, copy_scenario
+from tests.support.ledgers.merges import record_merges
+from tests.support.ledgers.recorded_runs import Recorder, copy_scenario
 from tests.support.ledgers.store import connection_to
 from tests.support.ledgers.tampering import edit
+from tests.support.ledgers.verification import list_messages, verify_as_reader
 from tests.support.servers.postgres import PostgresServer
 from tests.support.waiting import until
 
@@ -63,17 +61,6 @@ CHANGES = {
 @pytest.fixture
 def copy_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
     yield from copy_scenario(postgres, record_merges)
-
-
-async def verify_as_reader(dsns: dict[str, str]) -> VerifyReport:
-    async with await Ledger.open(dsns["reader"], allow_unsafe_fsync=True) as ledger:
-        report = await verify_binding(ledger, BINDING)
-        await verify_projections(ledger, [report])
-    return report
-
-
-def list_messages(report: VerifyReport) -> str:
-    return "\n".join(problem.message for problem in report.problems)
 
 
 async def test_every_relation_is_compared_or_known_to_be_operational(ledger_dsns: dict[str, str]) -> None:

@@ -18,7 +18,7 @@ from ledger.app.reports.history import select_history
 from ledger.app.tokens import Role
 from ledger.audit.history.changes import ChangeFilter
 from ledger.audit.history.timeline import TimelinePage
-from tests.ledger.held_changes.test_kept_objects import net, token
+from tests.support.harness.keeps import net, token
 from tests.support.harness.network import Network, cli, get_request
 from tests.support.plans.planning import entry, mapped
 from tests.support.plans.sandbox_schema import attribute

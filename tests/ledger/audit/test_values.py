@@ -10,9 +10,9 @@ from ledger.audit.history.lookup import AmbiguousNameError, find_nodes, search_v
 from ledger.core.errors import NotFoundError
 from ledger.plan.selectors import parse_selector
 from ledger.store.ledger import Ledger
-from tests.ledger.projections.tags import Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import changed_tag, tag
 from tests.support.ledgers.recorded_runs import Recorder, copy_scenario
+from tests.support.ledgers.tags import Tags, claim, delete_tags
 from tests.support.servers.postgres import PostgresServer
 
 LONG = "".join(hashlib.sha256(bytes([number])).hexdigest() for number in range(200))

@@ -13,13 +13,13 @@ from ledger.audit.integrity.verify import verify_binding
 from ledger.core.errors import UsageError
 from ledger.core.principal import Principal
 from ledger.events.envelope import StoredEvent
-from tests.ledger.audit.test_changes import read, read_report, select
-from tests.ledger.audit.test_tables import list_messages, verify_as_reader
-from tests.ledger.projections.tags import Tags
 from tests.support.ledgers.audit_scenario import tag
+from tests.support.ledgers.change_reports import read, read_report, select
 from tests.support.ledgers.recorded_runs import BINDING, Recorder
 from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tags import Tags
 from tests.support.ledgers.tampering import edit
+from tests.support.ledgers.verification import list_messages, verify_as_reader
 
 DAY = timedelta(days=1)
 WRONG_CLOCKS = [pytest.param(-400, id="behind"), pytest.param(30, id="ahead")]

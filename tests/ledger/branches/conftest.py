@@ -3,9 +3,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.real_servers.live.infrahub import LiveInfrahub
 from tests.support.harness.branching import BranchTeam, build_team
 from tests.support.harness.cli import SCHEMA, TOKEN
+from tests.support.servers.live_infrahub import LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 

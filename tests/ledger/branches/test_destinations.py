@@ -7,9 +7,9 @@ import pytest
 
 from ledger.app.settings import DestinationSettings, Settings
 from ledger.core.binding import DestinationBinding
-from tests.consumers.service.workers import run_worker
 from tests.support.harness.branching import BranchTeam
 from tests.support.harness.cli import CommandLine, make_tags
+from tests.support.harness.workers import run_worker
 from tests.support.servers.sandbox import RunningSandbox
 
 URL = "http://infrahub.example"

@@ -23,10 +23,10 @@ from unittest import mock
 
 from ledger.core.exit_codes import ExitCode
 from ledger.database.connections import load_migrations
-from tests.ledger.formats.archives import get_archive, pack
 from tests.ledger.formats.scenario import play_scenario
 from tests.ledger.formats.scenario.lab import SCHEMA
 from tests.support.harness.cli import TOKEN, CommandLine
+from tests.support.ledgers.archives import get_archive, pack
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.postgres import PostgresServer, get_binaries
 from tests.support.servers.sandbox import RunningSandbox

@@ -4,7 +4,6 @@ import asyncio
 import json
 import os
 import re
-import shutil
 import tomllib
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -27,7 +26,6 @@ from ledger.audit.report.render import stream_report
 from ledger.core.trigger_reasons import split_reasons
 from ledger.database.connections import load_migrations
 from ledger.database.migrate import migrate
-from ledger.database.queries import get_sql_dir
 from ledger.events.bodies.approvals import ApprovalRequested
 from ledger.events.catalog import EVENT_KINDS, EventKind
 from ledger.lifecycle.run import Run
@@ -36,9 +34,9 @@ from ledger.plan.read import load_plan_artifact, require_applicable
 from ledger.plan.verify import verify_plan
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
-from tests.ledger.formats.archives import get_archive, list_versions, pack, unpack
 from tests.ledger.formats.record import summarise_projections
 from tests.ledger.formats.scenario.operations import REACHED_ADDRESS, RECEIVER, REFUSED_ADDRESS
+from tests.support.ledgers.archives import get_archive, list_versions, pack, read_checksums, restore_ledger, unpack
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.mail import MailServer
 
@@ -60,11 +58,6 @@ def release(releases: Path, request: pytest.FixtureRequest) -> Path:
     return releases / str(request.param)
 
 
-def read_checksums(release: Path) -> dict[str, str]:
-    checksums: dict[str, str] = json.loads((release / "migrations.json").read_text())
-    return checksums
-
-
 def parse_version(version: str) -> tuple[int, ...]:
     """Return the numbers of a version. A release candidate counts as its final release."""
     return Version(version).release
@@ -74,15 +67,6 @@ def select_kinds(version: str) -> set[str]:
     """Return the kinds of events that a release records."""
     release = parse_version(version)
     return {kind for kind, definition in EVENT_KINDS.items() if parse_version(definition.since) <= release}
-
-
-async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
-    """Give an empty database the schema and the rows that it had in a release."""
-    for version in read_checksums(release):
-        shutil.copy(get_sql_dir() / "migrations" / f"{version}.sql", scratch)
-    await migrate(admin_dsn, folder=scratch)
-    async with connection_to(admin_dsn) as connection:
-        await connection.execute((release / "ledger.sql").read_text(encoding="utf-8"))
 
 
 def test_archive_depends_only_on_the_names_and_bytes_of_its_files(tmp_path: Path) -> None:

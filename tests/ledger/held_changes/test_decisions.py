@@ -5,18 +5,11 @@ from playwright.async_api import expect
 from pydantic import SecretStr
 
 from ledger.app.tokens import Role, create_token
-from tests.interfaces.web.browser import NARROW, TIMEOUT, chromium, open_window
+from tests.support.harness.held_deletes import hold_deletes
 from tests.support.harness.installation import Installation
 from tests.support.web.api import BASE, listening, served
+from tests.support.web.browser import NARROW, TIMEOUT, chromium, open_window
 from tests.support.web.visitors import visitor
-
-
-async def hold_deletes(site: Installation) -> str:
-    """Sync five tags, drop ``d`` and ``e``, and return the run that waits to delete them."""
-    site.write("abcde")
-    await site.sync()
-    site.write("abc")
-    return str((await site.sync()).waiting_run)
 
 
 @pytest.mark.slow

@@ -3,10 +3,9 @@
 import pytest
 
 from ledger.core.exit_codes import ExitCode
-from tests.consumers.monitoring.test_notifications import poll, webhook
-from tests.ledger.held_changes.test_field_rules import list_changed, start, sync
-from tests.ledger.held_changes.test_questions import find_request, list_questions
-from tests.ledger.held_changes.test_requests import NEW, ApprovalTeam, cli, team
+from tests.support.harness.approval_team import NEW, ApprovalTeam, cli, find_request, list_questions, team
+from tests.support.harness.notifications import poll, webhook
+from tests.support.harness.serial_changes import list_changed, start, sync
 from tests.support.servers.webhook import Webhook
 
 __all__ = ["cli", "team", "webhook"]

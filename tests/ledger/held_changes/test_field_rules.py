@@ -12,38 +12,14 @@ from ledger.app.sync.status import get_sync
 from ledger.core.exit_codes import ExitCode
 from ledger.database import connections
 from ledger.store import approvals
-from tests.ledger.held_changes.test_questions import find_request, list_questions
-from tests.ledger.held_changes.test_requests import NEW, ApprovalTeam, cli, team
+from tests.support.harness.approval_team import NEW, ApprovalTeam, cli, find_request, list_questions, team
 from tests.support.harness.cli import SYNC
+from tests.support.harness.serial_changes import OLD_SERIAL, SERIAL, TWO_SERIALS, give, list_changed, start, sync
 
 __all__ = ["cli", "team"]
 pytestmark = pytest.mark.slow
 
 RULE = "LabTag.serial"
-TWO_SERIALS = '{ deletes = true, fields = { "LabTag.serial" = { more_than = 2 } } }'
-SERIAL = {"serial": "1"}
-OLD_SERIAL = {"serial": "0"}
-
-
-def give(names, fields=SERIAL):
-    return dict.fromkeys(names, fields)
-
-
-async def start(team, names="abcdefgh", rules=TWO_SERIALS):
-    await team.start(names, rules, **give(names, OLD_SERIAL))
-
-
-async def sync(team, changed, names="abcdefgh", **others):
-    """Sync a source in which some tags have the new serial number."""
-    fields = give(names, OLD_SERIAL) | give(changed)
-    for name, more in others.items():
-        fields[name] = fields[name] | more
-    return await team.sync(names, **fields)
-
-
-def list_changed(team):
-    tags = team.site.cli.sandbox.store.branches["main"].nodes.values()
-    return "".join(sorted(tag.values["name"] for tag in tags if tag.values["serial"] == "1"))
 
 
 async def read_reasons(team, names):

@@ -4,7 +4,7 @@ import pytest
 
 from ledger import PlanOptions
 from ledger.app.sync.status import get_sync
-from tests.ledger.held_changes.test_kept_objects import read_state
+from tests.support.harness.keeps import read_state
 from tests.support.harness.network import CABLE, PRUNE, Network, cli, get_request, net
 
 __all__ = ["cli", "net"]

@@ -6,7 +6,7 @@ from ledger import PlanOptions, Policy
 from ledger.app.sync.passes import SyncResult
 from ledger.core.principal import SCHEDULER, Principal
 from ledger.core.trigger_reasons import RunReason, inherit_reasons, split_reasons
-from tests.ledger.held_changes.test_requests import ApprovalTeam, cli, team
+from tests.support.harness.approval_team import ApprovalTeam, cli, team
 
 __all__ = ["cli", "team"]
 pytestmark = pytest.mark.slow

@@ -10,12 +10,12 @@ from ledger.app.reports.drift import check_drift
 from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import SENSITIVE
-from tests.interfaces.web.browser import NARROW, chromium, open_window
-from tests.interfaces.web.network import strip_tags
 from tests.support.harness.network import Network, cli, get_request, net
 from tests.support.plans.planning import mapped
 from tests.support.plans.sandbox_schema import attribute
 from tests.support.web.api import BASE, Served, listening, served
+from tests.support.web.browser import NARROW, chromium, open_window
+from tests.support.web.network import strip_tags
 from tests.support.web.visitors import visitor
 
 __all__ = ["cli", "net"]

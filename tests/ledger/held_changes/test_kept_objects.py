@@ -1,7 +1,6 @@
 """Rejecting a delete keeps the listed objects, and no others. A rejected mass delete also needs attention."""
 
 import html
-from collections.abc import AsyncIterator
 from contextlib import suppress
 from dataclasses import replace
 
@@ -13,58 +12,25 @@ from ledger.app.context import Context
 from ledger.app.runs.rejections import Lift
 from ledger.app.settings import load_settings
 from ledger.app.sync.status import get_sync
-from ledger.app.tokens import Role, create_token
+from ledger.app.tokens import Role
 from ledger.audit.history.object_history import list_histories
 from ledger.core.errors import ErrorGroup
 from ledger.events.run_state import RunState
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from producers.planner.triage.earlier_changes import EarlierChanges
-from tests.support.harness.cli import CommandLine
+from tests.support.harness.keeps import drop_and_reject, net, policy, read_state, token
 from tests.support.harness.network import CABLE, PRUNE, Network, cli, get_request
 from tests.support.plans.planning import mapped
 from tests.support.plans.sandbox_schema import attribute
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor
 
-__all__ = ["cli"]
+__all__ = ["cli", "net", "policy", "token"]
 
 EXEMPT_PARTS = ['require_approval = { deletes = { except = ["LabAddress", "LabCable"] } }']
 ONLY_MORE_THAN = ["require_approval = { more_than = 30 }"]
 RECORD_RELATIONS = "producers.planner.order.dependencies.record_relations"
-
-
-@pytest.fixture
-def policy() -> list[str]:
-    """Return settings under which at most three deletes are routine, and only an address goes without approval."""
-    return ['require_approval = { deletes = { except = ["LabAddress"] } }', "max_deletes = 3"]
-
-
-@pytest.fixture
-async def net(context: Context, cli: CommandLine, policy: list[str]) -> AsyncIterator[Network]:
-    cli.declare(*policy)
-    async with Context.open(load_settings()) as declared:
-        network = Network(Application(declared), declared, cli)
-        network.add("addresses", "ip2", port=None)  # So that the loss of the other one is no mass delete.
-        await network.sync()
-        yield network
-
-
-@pytest.fixture
-async def token(net: Network) -> SecretStr:
-    return SecretStr((await create_token(net.context, "grace", Role.APPROVER)).text)
-
-
-async def drop_and_reject(net: Network, token: SecretStr, *names: str, only: tuple[str, ...] = ()) -> str:
-    net.delete(*names, hold=False)
-    run_id = get_request(await net.sync())
-    await net.app.reject(run_id, reason="It is still there.", token=token, only=only)
-    return run_id
-
-
-async def read_state(net: Network) -> tuple[str, int]:
-    status = await get_sync(net.context, "net")
-    return status.state, status.kept_objects
 
 
 async def read_request(net: Network, run_id: str) -> tuple[set[str], Hold | None]:

@@ -10,24 +10,13 @@ from ledger.app.planning.review import Review
 from ledger.app.reports.audit import verify
 from ledger.app.sync.passes import EditDecision, Prompts, SyncResult, run_sync
 from ledger.core.exit_codes import ExitCode
-from tests.ledger.held_changes.test_requests import NEW, ApprovalTeam, cli, team
+from tests.support.harness.approval_team import NEW, ApprovalTeam, cli, find_request, list_questions, team
 from tests.support.harness.cli import SYNC
 
 __all__ = ["cli", "team"]
 pytestmark = pytest.mark.slow
 
 DELETES = "{ deletes = true }"
-
-
-async def list_questions(team: ApprovalTeam) -> dict[str, bool]:
-    """Return whether each request needs an approver, by the names of its tags."""
-    ledger = await team.site.context.get_ledger()
-    names = await team.list_requests()
-    return {names[item.run_id]: item.request.needs_approver for item in await ledger.approvals.list_pending(1)}
-
-
-async def find_request(team: ApprovalTeam, names: str) -> str:
-    return next(run for run, listed in (await team.list_requests()).items() if listed == names)
 
 
 async def sync(team: ApprovalTeam, names: str, prompts: Prompts = Prompts()) -> SyncResult:

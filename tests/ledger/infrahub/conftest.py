@@ -2,7 +2,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.ledger.infrahub.lab import ClientLab
+from tests.support.harness.infrahub_client import ClientLab
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.servers.sandbox import RunningSandbox
 

@@ -7,7 +7,7 @@ import pytest
 from ledger.infrahub.errors import OutcomeUnknownError
 from ledger.plan.model import PartialUpdate, PlannedOperation
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.ledger.infrahub.lab import ClientLab
+from tests.support.harness.infrahub_client import ClientLab
 from tests.support.plans.operations import create, update
 
 KEY = {"name": "dc1"}

@@ -15,7 +15,6 @@ from ledger.infrahub.errors import (
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.server import SchemaCache
 from scripts.paths import ROOT
-from tests.real_servers.contract.harness.schema import sandbox_document
 from tests.support.fakes.scripted_infrahub import (
     ScriptedInfrahub,
     ScriptedResponse,
@@ -25,6 +24,7 @@ from tests.support.fakes.scripted_infrahub import (
     text,
 )
 from tests.support.plans.lab_schema import lab_document, lab_schema, node
+from tests.support.servers.probe_kinds import sandbox_document
 
 REAL = json.loads((ROOT / "examples/data/schema-api.json").read_text(encoding="utf-8"))
 

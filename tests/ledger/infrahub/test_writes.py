@@ -18,8 +18,8 @@ from ledger.infrahub.nodes import FieldSelection
 from ledger.infrahub.reader import open_reader
 from ledger.plan.model import PlannedOperation
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.ledger.infrahub.lab import ClientLab
 from tests.support.fakes.scripted_infrahub import RUN_ID
+from tests.support.harness.infrahub_client import ClientLab
 from tests.support.plans.operations import create, many, one, update
 from tests.support.servers.sandbox import dump_store
 

@@ -5,8 +5,8 @@ from collections.abc import AsyncIterator
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from tests.ledger.projections.tags import Tags
 from tests.support.ledgers.recorded_runs import recorder
+from tests.support.ledgers.tags import Tags
 
 
 @pytest.fixture

@@ -13,11 +13,10 @@ from ledger.events.bodies.destination import SchemaRecorded
 from ledger.plan.canonical import object_key
 from ledger.plan.claims import ClaimChange
 from ledger.store.history import END_OF_LOG
-from tests.ledger.projections.tags import BLUE, RED, Tags, claim, delete_tags
-from tests.ledger.projections.test_ownership import transfer
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
 from tests.support.ledgers.branches import close_branch, open_branch
 from tests.support.ledgers.recorded_runs import recorder
+from tests.support.ledgers.tags import BLUE, RED, Tags, claim, delete_tags, transfer
 
 GREEN = "node-green"
 

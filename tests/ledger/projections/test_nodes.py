@@ -7,8 +7,8 @@ import pytest
 from ledger.database.connections import Record, Session
 from ledger.database.queries import get_query
 from ledger.plan.canonical import object_key
-from tests.ledger.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
+from tests.support.ledgers.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.plans.operations import create, delete, many, one, step, update
 
 

@@ -5,22 +5,15 @@ from typing import Any
 import pytest
 
 from ledger.core.errors import TamperingError, UnavailableError
-from ledger.events.bodies.ownership import OwnershipTransferred
 from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.ownership.rules import Conflict
 from ledger.plan.claims import ClaimChange
 from ledger.projections.ownership_table import StoredOwnership
 from ledger.store.ledger import Ledger
-from tests.ledger.projections.tags import BLUE, RED, Tags, claim, delete_tags
 from tests.support.ledgers.audit_scenario import TAG, changed_tag, tag
 from tests.support.ledgers.recorded_runs import make_plan
+from tests.support.ledgers.tags import BLUE, RED, Tags, claim, delete_tags, transfer
 from tests.support.plans.operations import create, many, one, step
-
-
-async def transfer(tags: Tags, source: str, to: str | None) -> None:
-    body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
-    event = tags.recording.build_event("ownership.transferred", body, key=source)
-    await tags.ledger.events.append_control(tags.binding_id, [event])
 
 
 async def test_field_passes_to_next_claimant_and_last_one_leaves_orphan(tags: Tags) -> None:

@@ -11,7 +11,7 @@ from ledger.core.errors import TamperingError
 from ledger.projections import projector
 from ledger.projections.page import Page, Transaction
 from ledger.store.ledger import Ledger
-from tests.ledger.projections.scenario import record_runs
+from tests.support.ledgers.ended_runs import record_runs
 from tests.support.ledgers.recorded_runs import copy_scenario, make_commit, make_plan
 from tests.support.ledgers.store import connection_to
 from tests.support.ledgers.tampering import edit

@@ -9,7 +9,7 @@ from ledger.events.run_state import RunState
 from ledger.lifecycle.run import Run, RunSummary
 from ledger.store.ledger import Ledger
 from ledger.store.runs import OperationFilter, RunFilter
-from tests.ledger.projections.scenario import APPLIED, REJECTED, record_runs
+from tests.support.ledgers.ended_runs import APPLIED, REJECTED, record_runs
 from tests.support.ledgers.recorded_runs import copy_scenario
 from tests.support.servers.postgres import PostgresServer
 

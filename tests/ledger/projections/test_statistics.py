@@ -5,9 +5,9 @@ import json
 import pytest
 
 from ledger.core.binding import DestinationBinding
-from tests.ledger.projections.tags import Tags, claim
 from tests.support.ledgers.recorded_runs import recorder
 from tests.support.ledgers.store import connection_to
+from tests.support.ledgers.tags import Tags, claim
 
 TABLES = ("node", "node_name", "ownership")
 NODES = 500

@@ -12,10 +12,10 @@ from ledger.core.binding import DestinationBinding
 from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.describe import SENSITIVE
-from tests.ledger.projections.tags import BLUE, RED, Tags, claim, enrich
 from tests.support.ledgers.audit_scenario import TAG
 from tests.support.ledgers.branches import close_branch, get_head, open_branch
 from tests.support.ledgers.recorded_runs import recorder
+from tests.support.ledgers.tags import BLUE, RED, Tags, claim, enrich
 
 
 async def set_precedence(tags: Tags, **lists: Any) -> None:

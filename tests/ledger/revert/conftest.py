@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.lab import BY_NAME, LABEL, NAME, NODES
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.reverts import RevertLab
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 

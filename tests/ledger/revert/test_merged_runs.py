@@ -7,9 +7,9 @@ import pytest
 
 from ledger.app.planning.revert import RevertedRun, save_revert_plan
 from producers.planner.request import PlanRequest
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.lab import SCHEMA, Inventory, is_settled
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.reverts import RevertLab
 from tests.support.servers.sandbox import RunningSandbox
 
 

@@ -7,8 +7,8 @@ import pytest
 
 from ledger.core.errors import NotFoundError, UsageError
 from producers.planner.result import Plan
-from tests.ledger.revert.lab import RevertLab, list_reasons
 from tests.support.harness.lab import Inventory
+from tests.support.harness.reverts import RevertLab, list_reasons
 
 OPTIONS: dict[str, Any] = {"config": {"track_renames": True}, "prune": True, "allow_rowcount_drop": True}
 

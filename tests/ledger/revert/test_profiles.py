@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.documents import reconcile, upsert
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline, operations
+from tests.support.harness.reverts import RevertLab
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 

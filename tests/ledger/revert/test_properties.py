@@ -12,9 +12,9 @@ import pytest
 from ledger.app.planning.revert_selection import select_fields
 from ledger.core.errors import UsageError
 from producers.planner.result import Plan
-from tests.ledger.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import destroy, reconcile
 from tests.support.harness.lab import Inventory
+from tests.support.harness.reverts import RevertLab, list_reasons
 
 SEEDS = range(int(os.environ.get("REVERT_SEEDS", "4")))
 KINDS = ("LabCampus", "LabTag", "LabHost", "LabPort", "LabCable")

@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.lab import Inventory, is_settled
+from tests.support.harness.reverts import RevertLab
 
 pytestmark = pytest.mark.slow
 

@@ -20,9 +20,9 @@ from ledger.events.commit import Policy
 from ledger.ownership.field_history import FieldHistory
 from ledger.plan.selectors import parse_selector
 from producers.planner.result import Plan
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.lab import NODES, REFERENCES, SCHEMA, Inventory, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.reverts import RevertLab
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

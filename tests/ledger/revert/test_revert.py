@@ -16,10 +16,10 @@ from ledger.plan.files import COVERAGE_FILE
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
 from ledger.plan.write import write_plan_artifact
-from tests.ledger.revert.lab import RevertLab, list_reasons
 from tests.support.harness.documents import create, destroy, update, upsert
 from tests.support.harness.lab import Inventory, is_settled
 from tests.support.harness.pipeline import operations
+from tests.support.harness.reverts import RevertLab, list_reasons
 from tests.support.plans.planning import CLOCK
 from tests.support.plans.reviewed import render_text
 

@@ -8,11 +8,7 @@ from unittest.mock import ANY
 import asyncpg
 import pytest
 
-from scripts.paths import ROOT
-
-PAGE = (ROOT / "docs/reference/sql.md").read_text(encoding="utf-8")
-QUERIES = dict(re.findall(r"^### ([^\n]+\?)\n.*?```sql\n(.*?)```", PAGE, re.MULTILINE | re.DOTALL))
-DAILY = "What was applied and what failed on each of the last 30 days?"
+from tests.support.ledgers.documented_queries import DAILY, PAGE, QUERIES
 
 ANSWERS: dict[str, list[tuple[Any, ...]]] = {
     "Which syncs are failing, and since when?": [

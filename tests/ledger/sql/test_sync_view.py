@@ -17,10 +17,10 @@ from ledger.lifecycle.run import Run
 from ledger.lifecycle.sync_status import SyncStatus
 from ledger.store.ledger import Ledger
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.ledger.sql.test_reference import DAILY, QUERIES
 from tests.support.harness.cli import TOKEN, make_tags
 from tests.support.harness.installation import NAME, Installation
 from tests.support.harness.metrics import read_metric
+from tests.support.ledgers.documented_queries import DAILY, QUERIES
 from tests.support.ledgers.store import connection_to
 
 pytestmark = pytest.mark.slow

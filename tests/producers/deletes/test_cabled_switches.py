@@ -11,8 +11,8 @@ import yaml
 
 from ledger.core.exit_codes import ExitCode
 from scripts.paths import ROOT
-from tests.simulations.fuzz.installation import read_schema
 from tests.support.harness.cli import TOKEN, CommandLine
+from tests.support.plans.schema_library import select_library_kinds
 from tests.support.servers.sandbox import RunningSandbox
 
 EXEMPT_CABLES = 'require_approval = { deletes = { except = ["DcimCable"] }, more_than = 200 }'
@@ -108,7 +108,7 @@ def rule() -> str:
 
 @pytest.fixture
 def campus(tmp_path: Path, cli_database: Path, rule: str) -> Iterator[Campus]:
-    with RunningSandbox(read_schema(KINDS), token=TOKEN) as sandbox:
+    with RunningSandbox(select_library_kinds({*KINDS, "IpamNamespace", "IpamPrefix"}), token=TOKEN) as sandbox:
         cli = CommandLine(tmp_path, sandbox, "main", cli_database)
         cli.declare(rule)
         campus = Campus(cli)

@@ -12,10 +12,10 @@ from ledger.core.schema import parse_schema
 from ledger.infrahub.cascades import Link
 from ledger.infrahub.composition import Composition
 from ledger.infrahub.nodes import PeerPointer
-from tests.producers.scaffold.conftest import load_library
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.plans.sandbox_schema import kind, relationship
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 Operation = dict[str, Any]

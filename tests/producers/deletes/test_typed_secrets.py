@@ -9,9 +9,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.model import RemovedObject
 from producers.planner.result import Plan
-from tests.ledger.revert.lab import RevertLab, list_reasons
 from tests.support.harness.lab import BY_NAME, NAME, Inventory, Lab
 from tests.support.harness.pipeline import operations
+from tests.support.harness.reverts import RevertLab, list_reasons
 from tests.support.plans.operations import executed_delete
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox

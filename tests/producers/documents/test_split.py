@@ -17,9 +17,9 @@ from ledger.plan.write import write_plan_artifact
 from producers.documents.model import DocumentRefusedError
 from producers.planner.result import Plan
 from producers.run_directory import create_run_directory
-from tests.producers.documents.test_properties import draw_operation
 from tests.support.harness.documents import DocumentLab, Operation, destroy, reconcile, update, upsert
 from tests.support.harness.lab import REFERENCES, Inventory
+from tests.support.plans.random_documents import draw_operation
 
 BASE = [
     upsert("Site", "s", "t"),

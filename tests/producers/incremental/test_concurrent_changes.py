@@ -13,7 +13,7 @@ from producers.documents.snapshot import take_snapshot
 from producers.sources.context import SourceContext
 from producers.sources.infrahub import InfrahubSource
 from scripts.servers.sandbox.faults import ActiveFault, FaultRule
-from tests.ledger.infrahub.lab import ClientLab
+from tests.support.harness.infrahub_client import ClientLab
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import Rows, entry, mapped, operations
 from tests.support.plans.sandbox_schema import sandbox_schema

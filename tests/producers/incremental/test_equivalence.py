@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from scripts.servers.sandbox.faults import FaultRule
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
 from tests.support.harness.hand_edits import SITE, TAG, HandEdits
 from tests.support.harness.real_writer import REAL_SCHEMA, TOKEN
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 

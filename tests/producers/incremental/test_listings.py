@@ -9,7 +9,7 @@ from ledger.infrahub.listings import Listing
 from ledger.infrahub.reader import InfrahubReader, open_reader
 from ledger.infrahub.revisions import Revision
 from scripts.servers.sandbox.faults import FaultRule
-from tests.ledger.infrahub.lab import ClientLab
+from tests.support.harness.infrahub_client import ClientLab
 from tests.support.plans.sandbox_schema import sandbox_schema
 from tests.support.servers.sandbox import RunningSandbox
 

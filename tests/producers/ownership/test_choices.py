@@ -19,9 +19,9 @@ from ledger.events.bodies.ownership import ChosenValue, ConflictResolved
 from ledger.events.bodies.policy import Precedence
 from ledger.ownership.disputes import record_choice
 from ledger.store.choices import AlreadyResolvedError
-from tests.producers.ownership.test_renamed_fields import build_schema, change_schema
 from tests.support.harness.lab import Inventory, Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.renamed_fields import build_schema, change_schema
 from tests.support.plans.reviewed import render_text
 from tests.support.servers.sandbox import RunningSandbox
 

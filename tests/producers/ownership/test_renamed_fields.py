@@ -1,38 +1,23 @@
 """Ownership of a field that is renamed in the schema."""
 
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from ledger.audit.history.object_history import get_blame
 from ledger.core.exit_codes import ExitCode
 from ledger.ownership.rules import Ownership
-from tests.support.harness.lab import BY_NAME, NAME, Lab, is_settled
+from tests.support.harness.lab import Lab, is_settled
 from tests.support.harness.pipeline import Pipeline
-from tests.support.plans.sandbox_schema import attribute, kind
+from tests.support.harness.renamed_fields import build_schema, change_schema
 from tests.support.servers.sandbox import RunningSandbox
-
-
-def build_schema(**ids: str) -> dict[str, Any]:
-    """Return a schema in which some attributes have ids. Moving an id to another attribute imitates a rename."""
-    names = ("note", "community", "mtu")
-    host = kind("Host", [NAME, *map(attribute, names)], hfid=BY_NAME, generics=["LabDevice"]) | {"id": "host"}
-    generic = kind("Device", [attribute(name, id=ids.get(name)) for name in names])
-    return {"nodes": [host], "generics": [generic]}
 
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
     with RunningSandbox(build_schema(note="1", mtu="2"), token="rename-token") as sandbox:
         yield Lab(Pipeline(tmp_path, sandbox, "main"))  # Only the default branch renames the stored claims.
-
-
-def change_schema(lab: Lab, **ids: str) -> None:
-    store = lab.pipeline.sandbox.store
-    store.model = replace(store.model, document=build_schema(**ids))
 
 
 async def test_owner_keeps_a_renamed_field(lab: Lab) -> None:

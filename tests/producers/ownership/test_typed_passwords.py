@@ -9,9 +9,9 @@ from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan.model import RemovedObject
 from producers.planner.result import Plan
-from tests.ledger.revert.lab import RevertLab
 from tests.support.harness.lab import Inventory, Lab
 from tests.support.harness.pipeline import operations
+from tests.support.harness.reverts import RevertLab
 
 pytestmark = [pytest.mark.slow, pytest.mark.rules("G12")]
 

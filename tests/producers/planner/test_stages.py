@@ -1,18 +1,14 @@
 """Matching and ordering, called directly on objects in memory."""
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from ledger.core.schema import parse_schema
 from ledger.infrahub.composition import Composition
 from ledger.ownership.rules import ObjectOwnership, Ownership
 from ledger.plan.claims import Claim
-from ledger.plan.coverage import Providers
 from ledger.projections.ownership_table import StoredOwnership
 from producers.planner.claim_index import ClaimIndex
-from producers.planner.extract.mapping import compile_mapping
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.references import UniqueId
 from producers.planner.match.matcher import match_rows
@@ -23,48 +19,11 @@ from producers.planner.order.changes import order_changes
 from producers.planner.ownership.resolution import resolve_ownership
 from producers.planner.pipeline import compute_plan, decide_plan
 from producers.planner.problems import Problems
-from producers.planner.request import PlanOptions, ProgressReporter
+from producers.planner.request import ProgressReporter
 from producers.planner.writes.diff import compute_diff
-from producers.scaffold.report import read_objects
 from tests.support.fakes.reader import FakeDestination
-from tests.support.plans.planning import build_request, entry, mapped, write_config
-from tests.support.plans.sandbox_schema import attribute, kind, relationship
-
-CELL = kind(
-    "Cell",
-    [attribute("name", optional=False, unique=True), attribute("number", "Number", optional=False, unique=True)],
-    [relationship("friend", "LabCell", "friend", direction="outbound")],
-    hfid=["name__value"],
-    constraints=[["number__value"]],
-)
-SCHEMA = parse_schema({"main": "stages", "nodes": [CELL], "generics": []})
-CELLS = entry("LabCell", "cells", ["name"], mapped("name"), mapped("number"), mapped("friend", reference="LabCell"))
-
-
-async def observe(folder: Path, **numbers: int) -> PlanningContext:
-    """Return the context of a destination that has cells with these names and numbers."""
-    reader = FakeDestination(SCHEMA, namespaces=())
-    for name, number in numbers.items():
-        reader.add("LabCell", name=name, number=number)
-    mapping = compile_mapping(write_config(folder, {}, [CELLS]).config, SCHEMA)
-    destination = await read_objects(reader, mapping)
-    return PlanningContext(
-        source="cells",
-        mapping=mapping,
-        destination=destination,
-        claims=ClaimIndex("cells", Ownership(), mapping, destination),
-        options=PlanOptions(overwrite_edits=True),  # No source has supplied the numbers.
-        providers=Providers(source="jsonl", destination="infrahub"),
-        progress=lambda *_: None,
-        is_sync=True,
-    )
-
-
-def build_records(context: PlanningContext, numbers: dict[str, Any]) -> list[SourceRecord]:
-    return [
-        SourceRecord(context.mapping.entries[0], position, values={"name": name, "number": number})
-        for position, (name, number) in enumerate(numbers.items(), start=1)
-    ]
+from tests.support.plans.cells import SCHEMA, build_records, observe
+from tests.support.plans.planning import build_request
 
 
 def match(context: PlanningContext, records: list[SourceRecord], problems: Problems) -> Matches:

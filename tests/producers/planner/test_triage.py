@@ -9,8 +9,8 @@ from producers.planner.pipeline import compute_plan
 from producers.planner.request import LedgerState, PlanOptions
 from producers.planner.triage.division import triage_changes
 from producers.planner.triage.selection import Selection
-from tests.producers.planner.test_stages import SCHEMA, build_records, observe
 from tests.support.fakes.reader import FakeDestination
+from tests.support.plans.cells import SCHEMA, build_records, observe
 from tests.support.plans.planning import build_request
 
 

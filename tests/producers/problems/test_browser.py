@@ -5,9 +5,9 @@ from playwright.async_api import expect
 
 from ledger.app.tokens import Role
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.interfaces.web.browser import NARROW, TIMEOUT, chromium, open_window
 from tests.support.harness.installation import Installation
 from tests.support.web.api import listening, served
+from tests.support.web.browser import NARROW, TIMEOUT, chromium, open_window
 
 pytestmark = pytest.mark.browser
 

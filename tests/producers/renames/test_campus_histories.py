@@ -11,9 +11,10 @@ from pydantic import SecretStr
 from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 from tests.producers.renames.campus_history import Campus, CampusHistory, build_campus_switches
-from tests.producers.renames.test_folder_histories import KINDS, cli, settings_toml
-from tests.producers.scaffold.conftest import Trial, select_library_kinds
 from tests.support.harness.cli import CommandLine
+from tests.support.harness.folder_histories import KINDS, cli, settings_toml
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.schema_library import select_library_kinds
 from tests.support.seeds import list_seeds
 
 __all__ = ["cli", "settings_toml"]

@@ -5,9 +5,8 @@ the sync prunes, and the approval rules. Each seed has a second history, in whic
 related objects are removed later. ``-k later_removals`` selects those.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from contextlib import ExitStack
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,32 +15,17 @@ from pydantic import SecretStr
 from ledger.app.context import Context
 from ledger.app.tokens import Role, create_token
 from tests.producers.renames.folder_history import FolderHistory, build_switches, write_sheets
-from tests.producers.scaffold.conftest import Trial, select_library_kinds
-from tests.support.harness.cli import TOKEN, CommandLine
+from tests.support.harness.cli import CommandLine
+from tests.support.harness.folder_histories import cli, schema, settings_toml
+from tests.support.harness.scaffold import Trial
 from tests.support.seeds import list_seeds
-from tests.support.servers.sandbox import RunningSandbox
+
+__all__ = ["cli", "schema", "settings_toml"]
 
 pytestmark = pytest.mark.slow
 
-KINDS = {
-    "DcimDevice",
-    "DcimDeviceType",
-    "InterfacePhysical",
-    "IpamIPAddress",
-    "IpamNamespace",
-    "IpamPrefix",
-    "LocationRack",
-    "LocationSite",
-    "OrganizationManufacturer",
-}
 _ALL_DELETES = "require_approval = { deletes = true }"
 _SOME_DELETES = 'require_approval = { deletes = { except = ["IpamIPAddress", "LocationSite"] } }'
-
-
-@pytest.fixture(scope="module")
-def schema() -> dict[str, Any]:
-    """Return the part of the schema library that the sheets need, because every pass reads the schema."""
-    return select_library_kinds(KINDS)
 
 
 @pytest.fixture(scope="module")
@@ -53,18 +37,6 @@ def mapping(schema: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) ->
         write_sheets(trial.folder / "data", build_switches())
         trial.run("init", "data")
         return trial.read()
-
-
-@pytest.fixture
-def cli(schema: dict[str, Any], tmp_path: Path) -> Iterator[CommandLine]:
-    with RunningSandbox(schema, token=TOKEN) as sandbox:
-        yield CommandLine(tmp_path, sandbox, "main", tmp_path / "ledger")
-
-
-@pytest.fixture
-def settings_toml(cli: CommandLine, seed: int, rules: Sequence[str]) -> str:
-    """Return settings with the approval rule that the seed selects."""
-    return f'[[destination]]\nurl = "{cli.sandbox.url}"\n{rules[seed % len(rules)]}'
 
 
 # The default seeds retire a switch, approve a rename, reject another, and approve a replacement.

@@ -3,8 +3,7 @@
 import pytest
 
 from ledger import PlanOptions
-from tests.producers.renames.test_suspected_renames import assert_settled
-from tests.support.harness.sheets import ADDRESSES, DEVICES, PORTS, SITES, Sheets, cli, sheets
+from tests.support.harness.sheets import ADDRESSES, DEVICES, PORTS, SITES, Sheets, assert_settled, cli, sheets
 from tests.support.plans.planning import entry, mapped
 
 __all__ = ["cli", "sheets"]

@@ -5,10 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.producers.renames.test_suspected_renames import get_labels
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.lab import BY_NAME, NAME
-from tests.support.harness.sheets import Sheets, sheets
+from tests.support.harness.sheets import Sheets, get_labels, sheets
 from tests.support.plans.planning import entry, mapped
 from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox

@@ -11,12 +11,12 @@ from pydantic import SecretStr
 
 from ledger import Application
 from ledger.app.sync.passes import SyncResult
-from tests.producers.renames.test_suspected_renames import assert_settled, get_labels, list_causes
-from tests.producers.scaffold.conftest import Trial, select_library_kinds
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.network import get_request
-from tests.support.harness.sheets import KEEP, Sheets
+from tests.support.harness.scaffold import Trial
+from tests.support.harness.sheets import KEEP, Sheets, assert_settled, get_labels, list_causes
 from tests.support.plans.planning import entry, mapped
+from tests.support.plans.schema_library import select_library_kinds
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

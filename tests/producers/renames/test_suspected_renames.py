@@ -8,9 +8,22 @@ from ledger import PlanOptions
 from ledger.app.sync.passes import SyncResult
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
-from ledger.lifecycle.request_labels import RequestLabels
 from tests.support.harness.network import get_request
-from tests.support.harness.sheets import ADDRESSES, DEVICES, KEEP, PORTS, PRUNE, SITES, Sheets, cli, sheets
+from tests.support.harness.sheets import (
+    ADDRESSES,
+    DEVICES,
+    KEEP,
+    PORTS,
+    PRUNE,
+    SITES,
+    Sheets,
+    assert_settled,
+    cli,
+    get_labels,
+    list_causes,
+    list_waiting,
+    sheets,
+)
 from tests.support.plans.planning import entry, mapped
 
 __all__ = ["cli", "sheets"]
@@ -43,32 +56,8 @@ async def edit_and_sync(sheets: Sheets, options: PlanOptions = PRUNE) -> SyncRes
     return result
 
 
-async def list_waiting(sheets: Sheets) -> list[str]:
-    return [run.run_id for run in await sheets.app.list_runs() if run.state == "waiting"]
-
-
 def rename_in_infrahub(sheets: Sheets) -> None:
     sheets.cli.sandbox.store.update(sheets.find("sw1"), {"name": "core1"}, branch="main")
-
-
-async def assert_settled(sheets: Sheets, options: PlanOptions = PRUNE, name: str = "sheets") -> None:
-    """Check that a pass writes nothing, and leaves nothing open."""
-    writes = sheets.cli.mutations()
-    result = await sheets.sync(options, name)
-    assert (result.exit_code, result.held_run) == (ExitCode.DONE, None)
-    assert not result.plan.findings
-    assert sheets.cli.mutations() == writes
-    assert await list_waiting(sheets) == []
-
-
-def get_labels(result: SyncResult) -> RequestLabels:
-    assert result.held_run is not None
-    return result.held_run.request_labels
-
-
-def list_causes(result: SyncResult) -> list[str]:
-    assert result.plan.held_part is not None
-    return [hold.label for hold in result.plan.held_part.holds]
 
 
 # Approving

@@ -5,7 +5,7 @@ from typing import Any
 
 import yaml
 
-from tests.producers.scaffold.conftest import Trial
+from tests.support.harness.scaffold import Trial
 from tests.support.servers.sandbox import RunningSandbox
 
 

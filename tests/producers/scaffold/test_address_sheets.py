@@ -6,9 +6,10 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Trial, load_library
 from tests.producers.scaffold.second_source import add_inventory, init, list_updating_entries
+from tests.support.harness.scaffold import Trial
 from tests.support.plans.planning import operations
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

@@ -19,9 +19,10 @@ from producers.scaffold.draft import DraftEntry
 from producers.scaffold.named_ends import NamedEnd, list_named_ends
 from producers.scaffold.schema import Schema
 from scripts.paths import ROOT
-from tests.producers.scaffold.conftest import Trial, load_library
 from tests.producers.scaffold.second_source import add_inventory, init
 from tests.support.harness.cli import SCHEMA, TOKEN, CommandLine
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 DEVICES = "name,site\nsw1,Oslo\nsw2,Oslo\n"

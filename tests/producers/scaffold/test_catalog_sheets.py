@@ -6,8 +6,9 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Trial, load_library
 from tests.support.harness.cli import TOKEN, CommandLine
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

@@ -13,8 +13,10 @@ from ledger.core.errors import ConfigurationError
 from ledger.infrahub.gateway import open_gateway
 from ledger.infrahub.server import check_schema_file
 from ledger.infrahub.settings import InfrahubSettings
-from tests.producers.scaffold.conftest import Trial, choice, dropdown, kind, row
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.netbox_rows import choice, row
 from tests.support.servers.rest_source import RestServer
 
 AMS = row("dcim.sites", 1, "AMS")

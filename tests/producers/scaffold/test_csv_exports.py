@@ -7,7 +7,8 @@ import pytest
 import yaml
 
 from scripts.paths import ROOT
-from tests.producers.scaffold.conftest import Trial, load_library
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox, dump_store
 
 pytestmark = pytest.mark.slow

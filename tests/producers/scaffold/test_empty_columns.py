@@ -7,8 +7,11 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Trial, choice, kind, load_library, read_values, row
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.netbox_rows import choice, row
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.logged_source import LoggedServer
 from tests.support.servers.rest_source import serve_rows
 

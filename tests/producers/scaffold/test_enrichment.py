@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Trial, load_library, read_values
 from tests.producers.scaffold.second_source import add_inventory, init, list_fields, list_updating_entries
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

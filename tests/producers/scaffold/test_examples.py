@@ -9,10 +9,11 @@ import httpx
 import pytest
 
 from scripts.paths import ROOT
-from tests.producers.scaffold.conftest import Trial, load_library
-from tests.real_servers.live.sources.nodes import read_nodes, read_row_ids
-from tests.real_servers.live.sources.readback import parse_shares, read_back
 from tests.support.harness.cli import SCHEMA, SYNC, TOKEN
+from tests.support.harness.readback import parse_shares, read_back
+from tests.support.harness.readback_nodes import read_nodes, read_row_ids
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.rest_source import load_inventory
 
 SOURCES = ["netbox", "nautobot"]

@@ -14,7 +14,9 @@ import yaml
 from producers.scaffold.schema import apply_extension
 from scripts.paths import ROOT
 from tests.producers.scaffold import exports
-from tests.producers.scaffold.conftest import Row, Trial, load_library, read_values
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.netbox_rows import Row
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.rest_source import load_inventory
 from tests.support.servers.sandbox import RunningSandbox, dump_store
 

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import pytest
-import yaml
 
 from ledger.core.errors import ApplyLedgerError
 from producers.config.secret_names import is_secret
@@ -12,16 +11,13 @@ from producers.scaffold import naming
 from producers.scaffold.catalog import Table
 from producers.scaffold.openapi import ApiDescription, ColumnDescription
 from producers.sources.rest import NetBoxSource
-from tests.producers.scaffold.conftest import Row, Trial, choice, kind, load_library, row
+from tests.support.harness.scaffold import Trial, extend, get_fields
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute, node, relationship
+from tests.support.plans.netbox_rows import AMS, SW1, SW2, Row, choice, port, row
+from tests.support.plans.schema_library import load_library
 
-AMS = row("dcim.sites", 1, "AMS")
-SW1, SW2 = (row("dcim.devices", number, f"sw{number}", site=AMS) for number in (1, 2))
 DEVICES = {"dcim.sites": [AMS], "dcim.devices": [SW1, SW2]}
-
-
-def port(number: int, name: str, device: Row = SW1, port_type: str = "1000base-t", **columns: Any) -> Row:
-    return row("dcim.interfaces", number, name, device=device, type=choice(port_type), enabled=True, **columns)
 
 
 def cable(number: int, a_end: tuple[str, Row], b_end: tuple[str, Row]) -> Row:
@@ -48,19 +44,6 @@ def build_document(**models: Mapping[str, Any]) -> dict[str, Any]:
 
 def refer_to(model: str) -> dict[str, str]:
     return {"$ref": f"#/components/schemas/{model}"}
-
-
-def extend(trial: Trial, *options: str) -> dict[str, Row]:
-    """Run ``init``, load its extension, and return what that states for each kind."""
-    trial.run("init", *options)
-    trial.load_extension()
-    document = yaml.safe_load(trial.read("schema-extension.yml"))
-    definitions = {item["namespace"] + item["name"]: item for item in document.get("nodes", ())}
-    return definitions | {item["kind"]: item for item in document.get("extensions", {}).get("nodes", ())}
-
-
-def get_fields(definition: Row) -> dict[str, Row]:
-    return {item["name"]: item for item in (*definition.get("attributes", ()), *definition.get("relationships", ()))}
 
 
 def count_links(trial: Trial, kind_name: str, field: str) -> int:

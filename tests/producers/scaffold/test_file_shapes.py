@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 from openpyxl import Workbook
 
-from tests.producers.scaffold.conftest import Trial, kind, read_values
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute
 
 pytestmark = pytest.mark.slow

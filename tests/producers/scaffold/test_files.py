@@ -4,8 +4,10 @@ import json
 
 import pytest
 
-from tests.producers.scaffold.conftest import Row, Trial, dropdown, kind
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.netbox_rows import Row
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,7 @@ from producers.scaffold.draft import DraftEntry
 from producers.scaffold.headings import find_kind_of_file, read_headings
 from producers.scaffold.naming import name_fields, name_object
 from producers.scaffold.schema import Schema
-from tests.producers.scaffold.conftest import load_library
+from tests.support.plans.schema_library import load_library
 
 
 @cache

@@ -7,11 +7,13 @@ from typing import Any
 
 import pytest
 
-from tests.producers.scaffold.conftest import Trial, kind, load_library, read_values
 from tests.producers.scaffold.second_source import init
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute
 from tests.support.plans.lab_schema import relationship as link
 from tests.support.plans.sandbox_schema import relationship
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

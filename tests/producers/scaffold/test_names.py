@@ -9,7 +9,8 @@ import pytest
 from ledger.app.init.naming import derive_name
 from producers.sources import Source
 from producers.sources.files import CsvSource
-from tests.producers.scaffold.conftest import Trial, kind, read_values
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute
 
 

@@ -6,7 +6,9 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Row, Trial, choice, kind, row
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.acme_schema import kind
+from tests.support.plans.netbox_rows import Row, choice, row
 
 pytestmark = pytest.mark.slow
 

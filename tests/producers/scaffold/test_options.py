@@ -10,9 +10,11 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.producers.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
 from tests.producers.scaffold.second_source import add_inventory, init, list_fields, list_updating_entries
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.schema_library import load_library
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

@@ -5,9 +5,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
-from tests.producers.scaffold.test_extension import AMS, SW1, extend, get_fields, port
+from tests.support.harness.scaffold import Trial, extend, get_fields
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.netbox_rows import AMS, SW1, Row, choice, port, row
 
 pytestmark = pytest.mark.slow
 

@@ -2,8 +2,10 @@
 
 import pytest
 
-from tests.producers.scaffold.conftest import Row, Trial, choice, dropdown, kind, row
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, node, relationship
+from tests.support.plans.netbox_rows import Row, choice, row
 
 pytestmark = pytest.mark.slow
 

@@ -2,7 +2,8 @@
 
 import pytest
 
-from tests.producers.scaffold.conftest import Trial, kind
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute, relationship
 from tests.support.servers.sandbox import RunningSandbox
 

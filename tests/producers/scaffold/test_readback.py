@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.producers.scaffold.conftest import row
-from tests.real_servers.live.sources.nodes import Node
-from tests.real_servers.live.sources.readback import ReadBack, read_back
+from tests.support.harness.readback import ReadBack, read_back
+from tests.support.harness.readback_nodes import Node
+from tests.support.plans.netbox_rows import row
 
 AMS, FRA = row("dcim.sites", 1, "AMS"), row("dcim.sites", 2, "FRA")
 ROWS = {"dcim.sites": [AMS, FRA], "dcim.devices": [row("dcim.devices", 1, "sw1", serial="A1", site=AMS)]}

@@ -6,9 +6,11 @@ from pathlib import Path
 import pytest
 
 from scripts.paths import ROOT
-from tests.producers.scaffold.conftest import Row, Trial, choice, dropdown, kind, read_values, row
 from tests.support.harness.cli import SYNC
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import relationship
+from tests.support.plans.netbox_rows import Row, choice, row
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow

@@ -4,8 +4,10 @@ import re
 
 import pytest
 
-from tests.producers.scaffold.conftest import Trial, choice, kind, row
+from tests.support.harness.scaffold import Trial
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute
+from tests.support.plans.netbox_rows import choice, row
 
 FILES = ("config.yml", "config.init.lock")
 

@@ -6,8 +6,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.producers.scaffold.conftest import Trial, dropdown, kind, load_library, read_values
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.schema_library import load_library
 
 pytestmark = pytest.mark.slow
 

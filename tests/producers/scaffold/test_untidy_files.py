@@ -5,9 +5,11 @@ from typing import Any
 
 import pytest
 
-from tests.producers.scaffold.conftest import Trial, kind, load_library, read_values
 from tests.producers.scaffold.second_source import init
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import kind
 from tests.support.plans.lab_schema import attribute
+from tests.support.plans.schema_library import load_library
 
 pytestmark = pytest.mark.slow
 

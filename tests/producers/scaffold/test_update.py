@@ -10,8 +10,10 @@ import yaml
 from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.files import DurableFile
 from producers.scaffold.schema import Schema
-from tests.producers.scaffold.conftest import Row, Trial, choice, dropdown, kind, read_values, row
+from tests.support.harness.scaffold import Trial, read_values
+from tests.support.plans.acme_schema import dropdown, kind
 from tests.support.plans.lab_schema import attribute, relationship
+from tests.support.plans.netbox_rows import Row, choice, row
 from tests.support.proxies.tls import serve_tls, write_certificates
 from tests.support.servers.rest_source import RestServer
 

@@ -6,9 +6,9 @@ import pytest
 
 from tests.real_servers.contract.harness.default_branch import require_main_opt_in
 from tests.real_servers.contract.harness.recording import open_target
-from tests.real_servers.contract.harness.schema import ensure_probe_kinds, sandbox_document
 from tests.real_servers.contract.harness.session import Session
-from tests.real_servers.live.infrahub import LiveInfrahub
+from tests.support.servers.live_infrahub import LiveInfrahub
+from tests.support.servers.probe_kinds import ensure_probe_kinds, sandbox_document
 from tests.support.servers.sandbox import RunningSandbox
 
 

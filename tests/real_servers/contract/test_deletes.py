@@ -9,8 +9,8 @@ import pytest
 
 from tests.real_servers.contract.harness.objects import create_port
 from tests.real_servers.contract.harness.recording import open_target
-from tests.real_servers.contract.harness.schema import sandbox_document
 from tests.real_servers.contract.harness.session import Session, peers, values
+from tests.support.servers.probe_kinds import sandbox_document
 from tests.support.servers.sandbox import RunningSandbox
 
 ALLOW_OTHER = 4

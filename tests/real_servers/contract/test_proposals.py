@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from tests.real_servers.contract.harness.default_branch import require_main_opt_in
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
 from tests.support.harness.cli import SCHEMA, TOKEN
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 CONFIGURATION = """

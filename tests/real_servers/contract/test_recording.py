@@ -16,15 +16,15 @@ from tests.real_servers.contract.harness.recording import (
     recorded_version,
     run_case,
 )
-from tests.real_servers.contract.harness.schema import (
+from tests.real_servers.contract.harness.session import Target
+from tests.support.servers.live_infrahub import LiveInfrahub
+from tests.support.servers.probe_kinds import (
     SERVED_FILE,
     ensure_probe_kinds,
     fetch_probe_kinds,
     sandbox_document,
     sort_fields,
 )
-from tests.real_servers.contract.harness.session import Target
-from tests.real_servers.live.infrahub import LiveInfrahub
 from tests.support.servers.sandbox import RunningSandbox
 
 

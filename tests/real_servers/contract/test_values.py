@@ -11,7 +11,7 @@ from ledger.plan.values import check_value, normal_form
 from producers.planner.extract.cells import parse_if_number
 from tests.real_servers.contract.harness.attribute_inputs import VALUES
 from tests.real_servers.contract.harness.recording import Transcript, read_recording
-from tests.real_servers.contract.harness.schema import sandbox_document
+from tests.support.servers.probe_kinds import sandbox_document
 
 ATTRIBUTES = parse_schema(sandbox_document()).kinds["ProbeValue"].attributes
 SENT = [(field, label) for field, values in VALUES.items() for label in values if field not in ("secret", "hashed")]

@@ -5,8 +5,8 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from ledger.plan.model import PlannedOperation
-from tests.real_servers.live.program import LiveProgram
-from tests.real_servers.live.reading import BranchContent, ObjectKey, count_by_kind, make_object_key
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_reading import BranchContent, ObjectKey, count_by_kind, make_object_key
 
 NO_CHANGES = {"create": 0, "update": 0}
 

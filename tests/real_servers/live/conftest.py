@@ -11,11 +11,11 @@ import pytest
 
 from ledger.database.embedded import EmbeddedPostgres
 from ledger.store.ledger import Ledger
-from tests.real_servers.live.infrahub import LiveBranch
-from tests.real_servers.live.program import LiveProgram
 from tests.real_servers.live.surface import LiveSurface, live_surface
 from tests.real_servers.live.writing import LONG_TIMEOUTS, LiveWriter
+from tests.support.harness.live_program import LiveProgram
 from tests.support.proxies.http import HttpProxy, http_proxy
+from tests.support.servers.live_infrahub import LiveBranch
 
 
 @pytest.fixture(scope="package")

@@ -13,13 +13,13 @@ from dataclasses import dataclass, field, replace
 from typing import Literal
 
 from ledger.plan.model import PlannedOperation
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.real_servers.live.worker_process import WorkerConfig, run
 from tests.real_servers.live.writing import LiveWriter, create
 from tests.support.harness.processes import RealProcess
 from tests.support.ledgers.store import connection_to
 from tests.support.plans.operations import many, update
 from tests.support.proxies.http import HttpFault, HttpProxy, http_proxy
+from tests.support.servers.live_infrahub import LiveBranch
 from tests.support.waiting import until
 
 WorkerFault = Literal["late", "frozen", "killed"]

@@ -3,9 +3,9 @@
 from typing import Any
 
 from ledger.plan.model import PlannedOperation, RelationshipReference
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.real_servers.live.writing import create as put
 from tests.support.plans.operations import create, many, update
+from tests.support.servers.live_infrahub import LiveBranch
 
 
 def site(name: str, *references: RelationshipReference, **payload: Any) -> PlannedOperation:

@@ -13,9 +13,9 @@ from ledger.infrahub.destination import InfrahubOpener, InfrahubWriteSurface
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.model import PlannedOperation
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.support.fakes.scripted_infrahub import RUN_ID, Guard
 from tests.support.proxies.http import HttpProxy
+from tests.support.servers.live_infrahub import LiveBranch
 from tests.support.servers.sandbox import build_settings_lookup
 
 

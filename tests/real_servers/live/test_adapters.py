@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from scripts.paths import ROOT
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
 from tests.support.servers.rest_source import serve_recording
 
 pytestmark = pytest.mark.live

@@ -9,7 +9,7 @@ from benchmarks.__main__ import run_case
 from benchmarks.live.__main__ import build_cases
 from benchmarks.live.config import SYNC, LiveConfig
 from benchmarks.live.sizes import SIZES
-from tests.real_servers.live.infrahub import LiveInfrahub
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 pytestmark = pytest.mark.live
 

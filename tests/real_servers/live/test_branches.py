@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.real_servers.live.infrahub import LiveInfrahub
 from tests.support.harness.branching import build_team, check_three_weeks_of_branches
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 

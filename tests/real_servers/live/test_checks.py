@@ -7,10 +7,10 @@ import pytest
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.events.commit import Policy
 from ledger.plan.model import RemovedObject
-from tests.real_servers.live.infrahub import LiveInfrahub
 from tests.real_servers.live.writing import LiveWriter, create
 from tests.support.plans import operations
 from tests.support.proxies.http import HttpFault, HttpProxy
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 pytestmark = [
     pytest.mark.live,

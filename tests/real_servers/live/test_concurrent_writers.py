@@ -7,11 +7,11 @@ from typing import Any
 import httpx
 import pytest
 
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.real_servers.live.lanes import Lane, WorkerFault, create_named_tags, open_lane
 from tests.real_servers.live.objects import site_update, tags
-from tests.real_servers.live.reading import BranchContent, make_object_key
 from tests.real_servers.live.writing import LiveWriter, create
+from tests.support.servers.live_infrahub import LiveBranch
+from tests.support.servers.live_reading import BranchContent, make_object_key
 
 pytestmark = pytest.mark.timeout(3600)
 

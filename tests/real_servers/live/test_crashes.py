@@ -12,11 +12,11 @@ import pytest
 
 from ledger.plan.model import PlannedOperation
 from scripts.servers.infrahub.server import InfrahubServer
-from tests.real_servers.live.infrahub import HOME
 from tests.real_servers.live.writing import LiveWriter, create
 from tests.support.plans.inventory_operations import device_type, interface_template, manufacturer
 from tests.support.plans.operations import many, update
 from tests.support.proxies.http import HttpFault, HttpProxy, Kind
+from tests.support.servers.live_infrahub import HOME
 
 pytestmark = [pytest.mark.live_crash, pytest.mark.timeout(1800)]
 

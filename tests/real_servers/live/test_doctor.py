@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tests.real_servers.live.infrahub import LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
 from tests.support.harness.cli import CONFIGURATION, run_main
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(300)]
 

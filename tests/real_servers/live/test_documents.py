@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from scripts.paths import ROOT
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 

@@ -10,9 +10,9 @@ from pydantic import SecretStr
 from ledger.infrahub.authors import EditedField
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
-from tests.real_servers.live.infrahub import LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
 from tests.support.plans.planning import entry, mapped, write_config
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

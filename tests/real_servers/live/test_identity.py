@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
 from tests.support.plans.planning import entry, mapped, write_config
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]

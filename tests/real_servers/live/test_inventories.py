@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 
 from ledger.plan.model import PlannedOperation
-from tests.real_servers.live import inventories
 from tests.real_servers.live.comparison import (
     NO_CHANGES,
     apply,
@@ -15,9 +14,10 @@ from tests.real_servers.live.comparison import (
     count_unexpected,
     differences,
 )
-from tests.real_servers.live.infrahub import LiveInfrahub
-from tests.real_servers.live.program import LiveProgram, assert_snapshot_restores
-from tests.real_servers.live.reading import BranchContent, ObjectKey, count_by_kind, make_object_key
+from tests.support.harness.live_program import LiveProgram, assert_snapshot_restores
+from tests.support.plans import inventories
+from tests.support.servers.live_infrahub import LiveInfrahub
+from tests.support.servers.live_reading import BranchContent, ObjectKey, count_by_kind, make_object_key
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 """A full inventory takes half an hour. Server and client timeouts catch hangs sooner."""

@@ -8,8 +8,8 @@ from pydantic import SecretStr
 from ledger.infrahub.nodes import FieldSelection
 from ledger.infrahub.reader import open_reader
 from ledger.infrahub.settings import InfrahubSettings
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.real_servers.live.writing import create
+from tests.support.servers.live_infrahub import LiveBranch
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

@@ -7,8 +7,8 @@ from typing import Any
 
 import pytest
 
-from tests.real_servers.live.infrahub import LiveInfrahub
 from tests.support.harness.branching import build_team
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 

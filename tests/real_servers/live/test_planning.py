@@ -12,12 +12,12 @@ from ledger.plan.saved import read_saved_plan
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
 from tests.real_servers.live.objects import put_cable_ends
-from tests.real_servers.live.program import LiveProgram
 from tests.real_servers.live.writing import create
 from tests.support.harness.hand_edits import HandEdits
+from tests.support.harness.live_program import LiveProgram
 from tests.support.plans.planning import build_request, entry, mapped, write_config
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(600)]
 

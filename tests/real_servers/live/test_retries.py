@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
 from tests.support.ports import ADDRESS, write_ports
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(900)]

@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(1800)]
 

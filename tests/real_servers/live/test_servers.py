@@ -8,8 +8,8 @@ from unittest import mock
 import pytest
 
 from ledger import Application
-from tests.real_servers.live.program import LiveProgram
 from tests.support.harness.cli import CONFIGURATION, SYNC, accept_test_cluster, run_main
+from tests.support.harness.live_program import LiveProgram
 from tests.support.proxies.http import http_proxy
 
 pytestmark = pytest.mark.live

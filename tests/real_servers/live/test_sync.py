@@ -7,7 +7,6 @@ import httpx
 import pytest
 
 from scripts.servers.infrahub.installation import PINS
-from tests.real_servers.live import inventories
 from tests.real_servers.live.comparison import (
     NO_CHANGES,
     apply,
@@ -16,9 +15,10 @@ from tests.real_servers.live.comparison import (
     count_unexpected,
     differences,
 )
-from tests.real_servers.live.infrahub import LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
-from tests.real_servers.live.reading import BranchContent, ObjectKey, count_by_kind
+from tests.support.harness.live_program import LiveProgram
+from tests.support.plans import inventories
+from tests.support.servers.live_infrahub import LiveInfrahub
+from tests.support.servers.live_reading import BranchContent, ObjectKey, count_by_kind
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 """The whole library takes half an hour. Server and client timeouts catch hangs sooner."""

@@ -5,8 +5,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from ledger.plan.model import PlannedOperation
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.support.harness.real_writer import WriterOnLedger
+from tests.support.servers.live_infrahub import LiveBranch
 
 LONG_TIMEOUTS = {"request_timeout": 20.0, "lease_ttl": 30.0, "settle_seconds": 0.5}
 """Timeouts that a slow server does not exceed."""

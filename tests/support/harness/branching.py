@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
 from tests.support.harness.cli import CONFIGURATION
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
 
 _TAGS = "query Tags { BuiltinTag { edges { node { id name { value } description { value } } } } }"
 

@@ -16,8 +16,8 @@ from ledger.infrahub.settings import InfrahubSettings
 from ledger.plan.read import read_raw_artifact
 from producers.planner.result import Plan
 from producers.planner.sync import make_plan
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.support.plans.planning import build_request, entry, mapped, operations, write_config
+from tests.support.servers.live_infrahub import LiveBranch
 
 SITE, GROUP, TAG, MAKER = "LocationSite", "LocationSiteGroup", "BuiltinTag", "OrganizationManufacturer"
 Edit = Callable[[], object]

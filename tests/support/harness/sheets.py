@@ -8,6 +8,8 @@ import pytest
 
 from ledger import Application, PlanOptions
 from ledger.app.sync.passes import SyncResult
+from ledger.core.exit_codes import ExitCode
+from ledger.lifecycle.request_labels import RequestLabels
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.network import get_request
@@ -119,3 +121,27 @@ def cli(tmp_path: Path, cli_database: Path) -> Iterator[CommandLine]:
 @pytest.fixture
 def sheets(app: Application, cli: CommandLine) -> Sheets:
     return Sheets(app, cli)
+
+
+async def list_waiting(sheets: Sheets) -> list[str]:
+    return [run.run_id for run in await sheets.app.list_runs() if run.state == "waiting"]
+
+
+async def assert_settled(sheets: Sheets, options: PlanOptions = PRUNE, name: str = "sheets") -> None:
+    """Check that a pass writes nothing, and leaves nothing open."""
+    writes = sheets.cli.mutations()
+    result = await sheets.sync(options, name)
+    assert (result.exit_code, result.held_run) == (ExitCode.DONE, None)
+    assert not result.plan.findings
+    assert sheets.cli.mutations() == writes
+    assert await list_waiting(sheets) == []
+
+
+def get_labels(result: SyncResult) -> RequestLabels:
+    assert result.held_run is not None
+    return result.held_run.request_labels
+
+
+def list_causes(result: SyncResult) -> list[str]:
+    assert result.plan.held_part is not None
+    return [hold.label for hold in result.plan.held_part.holds]

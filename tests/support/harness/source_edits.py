@@ -6,11 +6,11 @@ from random import Random
 from typing import Any
 
 from producers.planner.result import Plan
-from tests.real_servers.live.sources.server import Row, SourceServer
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.harness.pipeline import Pipeline
 from tests.support.plans.planning import entry, mapped, operations, write_config
 from tests.support.plans.sandbox_schema import attribute, kind
+from tests.support.servers.live_source import Row, SourceServer
 from tests.support.servers.logged_source import LoggedServer
 
 _VIEWS = 7

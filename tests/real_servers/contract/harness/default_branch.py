@@ -2,7 +2,7 @@
 
 import os
 
-from tests.real_servers.live.infrahub import LiveInfrahub
+from tests.support.servers.live_infrahub import LiveInfrahub
 
 MAIN = "APPLY_LEDGER_TEST_INFRAHUB_MAIN"
 """Set this variable to any value to let the tests write to the default branch."""

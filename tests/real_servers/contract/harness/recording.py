@@ -17,9 +17,9 @@ import httpx
 from scripts.paths import ROOT
 from tests.real_servers.contract.harness.case import Case
 from tests.real_servers.contract.harness.catalog import CASES
-from tests.real_servers.contract.harness.schema import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds
 from tests.real_servers.contract.harness.session import Target, run_scenario
-from tests.real_servers.live.infrahub import TLS_CONTEXT
+from tests.support.servers.live_infrahub import TLS_CONTEXT
+from tests.support.servers.probe_kinds import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds
 
 RECORDING_FILE = ROOT / "tests/real_servers/contract/recorded/answers.json"
 

@@ -15,7 +15,7 @@ import httpx
 
 from tests.real_servers.contract.harness.cleanup import CreatedResources
 from tests.real_servers.contract.harness.normalization import Placeholders, normalize_transcript
-from tests.real_servers.live.infrahub import TLS_CONTEXT
+from tests.support.servers.live_infrahub import TLS_CONTEXT
 
 _SECONDS = 300.0
 _HEADERS = ("retry-after", "x-infrahub-admission")

@@ -20,9 +20,9 @@ from tenacity import Retrying, retry_if_result, stop_after_delay, wait_fixed
 
 from scripts.paths import ROOT
 from scripts.servers.infrahub.server import InfrahubServer
-from tests.real_servers.live.infrahub import HOME, LiveBranch, LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
+from tests.support.harness.live_program import LiveProgram
 from tests.support.permissions import parse_permission, read_documented_role
+from tests.support.servers.live_infrahub import HOME, LiveBranch, LiveInfrahub
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 

@@ -10,14 +10,14 @@ from pathlib import Path
 
 from ledger.database.embedded import EmbeddedPostgres
 from scripts.paths import ROOT
-from tests.real_servers.live.infrahub import LiveBranch, get_live_infrahub
-from tests.real_servers.live.program import LiveProgram
 from tests.real_servers.live.sources.check import SourceCheck
-from tests.real_servers.live.sources.extras import Extras
-from tests.real_servers.live.sources.inventory import INVENTORIES
 from tests.real_servers.live.sources.next_day import EXPECTED_LOSSES, NextDay
 from tests.real_servers.live.sources.recording import record_inventory
-from tests.real_servers.live.sources.server import SOURCES_HOME, run_source
+from tests.support.harness.live_program import LiveProgram
+from tests.support.servers.live_infrahub import LiveBranch, get_live_infrahub
+from tests.support.servers.live_source import SOURCES_HOME, run_source
+from tests.support.servers.source_extras import Extras
+from tests.support.servers.source_inventory import INVENTORIES
 
 _LIBRARY = sorted((ROOT / "tests/data/schema-library").glob("*.yml"))
 _TIMEOUTS = {"APPLY_LEDGER_WRITER__REQUEST_TIMEOUT": "240", "APPLY_LEDGER_WRITER__LEASE_TTL": "300"}

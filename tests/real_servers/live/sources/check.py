@@ -14,13 +14,13 @@ from typing import Any
 import httpx
 import yaml
 
-from tests.real_servers.live.infrahub import LiveBranch, LiveInfrahub
-from tests.real_servers.live.program import LiveProgram
-from tests.real_servers.live.sources.nodes import Node, read_nodes, read_row_ids
-from tests.real_servers.live.sources.readback import ReadBack, parse_shares, read_back
-from tests.real_servers.live.sources.records import is_inventory
-from tests.real_servers.live.sources.server import SourceServer
 from tests.support.harness.cli import PROGRAM
+from tests.support.harness.live_program import LiveProgram
+from tests.support.harness.readback import ReadBack, parse_shares, read_back
+from tests.support.harness.readback_nodes import Node, read_nodes, read_row_ids
+from tests.support.harness.readback_records import is_inventory
+from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub
+from tests.support.servers.live_source import SourceServer
 from tests.support.servers.sandbox import RunningSandbox
 
 _MINIMUM_SHARES = {"netbox": (97, 95), "nautobot": (90, 90)}

@@ -9,16 +9,16 @@ from pathlib import Path
 
 import structlog
 
-from tests.real_servers.live.sources.permissions import (
+from tests.support.harness.pipeline import Pipeline
+from tests.support.harness.source_edits import SCHEMA, SourceEdits
+from tests.support.servers.live_source import SOURCES_HOME, SourceServer, run_source
+from tests.support.servers.sandbox import RunningSandbox
+from tests.support.servers.source_permissions import (
     PERMISSION_TYPE,
     check_constraints,
     create_viewer,
     list_inventory_types,
 )
-from tests.real_servers.live.sources.server import SOURCES_HOME, SourceServer, run_source
-from tests.support.harness.pipeline import Pipeline
-from tests.support.harness.source_edits import SCHEMA, SourceEdits
-from tests.support.servers.sandbox import RunningSandbox
 
 
 def main() -> None:

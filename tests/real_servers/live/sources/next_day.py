@@ -3,7 +3,7 @@
 from collections import Counter
 from typing import Any
 
-from tests.real_servers.live.sources.server import SourceServer
+from tests.support.servers.live_source import SourceServer
 
 _PORT = "GigabitEthernet0/0/0"
 

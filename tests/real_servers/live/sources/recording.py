@@ -7,7 +7,7 @@ from pathlib import Path
 from producers.scaffold.catalog import load_catalog
 from producers.sources.context import SourceContext
 from producers.sources.rest import NautobotSource, NetBoxSource
-from tests.real_servers.live.sources.server import SourceServer
+from tests.support.servers.live_source import SourceServer
 from tests.support.servers.rest_source import RECORDINGS
 
 _DEFINITIONS = (

@@ -19,9 +19,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
-from tests.real_servers.live.sources.nodes import Node
-from tests.real_servers.live.sources.records import Record, RowKey, build_records, find_related_rows, is_set, list_peers
-from tests.real_servers.live.sources.server import Row
+from tests.support.harness.readback_nodes import Node
+from tests.support.harness.readback_records import Record, RowKey, build_records, find_related_rows, is_set, list_peers
+from tests.support.servers.live_source import Row
 
 Pair = tuple[Record, Node]
 

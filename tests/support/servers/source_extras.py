@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from tests.real_servers.live.sources.server import Row, SourceServer
+from tests.support.servers.live_source import Row, SourceServer
 
 _TIERS = [["gold", "Gold"], ["silver", "Silver"], ["next-day", "Next business day"]]
 _RULES = [["pci", "PCI DSS"], ["sox", "SOX"], ["iso27001", "ISO 27001"]]

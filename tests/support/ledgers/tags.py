@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from ledger.events.bodies.ownership import OwnershipTransferred
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.claims import Claim, ClaimChange
 from ledger.plan.ids import TargetId
@@ -91,3 +92,9 @@ class Tags:
         query = f"select {columns} from ledger.{table} where binding_id = $1 and {where} order by {order}"
         rows = await self.ledger._session.run(lambda db: db.fetch(query, self.binding_id), action="read a table")
         return [tuple(row) for row in rows]
+
+
+async def transfer(tags: Tags, source: str, to: str | None) -> None:
+    body = OwnershipTransferred(source=source, to=to, actor="ada", reason="retired")
+    event = tags.recording.build_event("ownership.transferred", body, key=source)
+    await tags.ledger.events.append_control(tags.binding_id, [event])

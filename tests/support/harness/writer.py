@@ -1,7 +1,9 @@
 """A real writer and ledger, with a scripted destination or with a sandbox."""
 
+import asyncio
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -10,6 +12,7 @@ import pytest
 from consumers.writer.lease import LeaseLostError
 from consumers.writer.run import RunOutcome
 from consumers.writer.settings import Failpoint, WriterHooks, WriterProgress
+from consumers.writer.worker import Worker
 from consumers.writer.writer import BindingWriter
 from ledger.database.log import BindingRow
 from ledger.events.commit import Policy
@@ -19,6 +22,7 @@ from tests.support.fakes.scripted_destination import Answer, ScriptedDestination
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.real_writer import WriterOnLedger
 from tests.support.plans.committed import SOURCE, commit_of, in_order, save
+from tests.support.waiting import until_true
 
 RUN = "run-1"
 
@@ -156,3 +160,29 @@ def get_id(lab: Pipeline, name: str) -> str:
 def edit(lab: Pipeline, name: str, /, **fields: Any) -> None:
     """Change an object by hand."""
     lab.sandbox.store.update(get_id(lab, name), fields, branch=lab.branch)
+
+
+@asynccontextmanager
+async def serving(harness: Harness, writers: Sequence[BindingWriter] = ()) -> AsyncIterator[Worker]:
+    worker, stop = Worker(harness.dsn, writers or [harness.create_writer()]), asyncio.Event()
+    task = asyncio.create_task(worker.run_until(harness.ledger, stop))
+    try:
+        yield worker
+    finally:
+        stop.set()
+        await task
+
+
+async def wait_until_applied(harness: Harness, run_id: str = RUN) -> None:
+    async def is_applied() -> bool:
+        return "run.applied" in await harness.kinds(run_id)
+
+    await until_true(is_applied)
+
+
+async def wait_until_idle(harness: Harness) -> None:
+    async def is_idle() -> bool:
+        row = await harness.ledger.bindings.get(harness.binding)
+        return row is not None and row.writer_epoch > 0 and row.lease_owner is None
+
+    await until_true(is_idle)

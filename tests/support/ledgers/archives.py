@@ -9,12 +9,17 @@ folder, their times, their owners or their modes.
 """
 
 import io
+import json
+import shutil
 import tarfile
 from pathlib import Path
 
 from packaging.version import Version
 
+from ledger.database.migrate import migrate
+from ledger.database.queries import get_sql_dir
 from scripts.paths import ROOT
+from tests.support.ledgers.store import connection_to
 
 _FOLDER = ROOT / "tests/data/formats"
 _SUFFIX = ".tar.xz"
@@ -46,3 +51,17 @@ def unpack(archive: Path, folder: Path) -> None:
     """Write the files of an archive below a folder."""
     with tarfile.open(archive) as tar:
         tar.extractall(folder, filter="data")
+
+
+def read_checksums(release: Path) -> dict[str, str]:
+    checksums: dict[str, str] = json.loads((release / "migrations.json").read_text())
+    return checksums
+
+
+async def restore_ledger(release: Path, admin_dsn: str, scratch: Path) -> None:
+    """Give an empty database the schema and the rows that it had in a release."""
+    for version in read_checksums(release):
+        shutil.copy(get_sql_dir() / "migrations" / f"{version}.sql", scratch)
+    await migrate(admin_dsn, folder=scratch)
+    async with connection_to(admin_dsn) as connection:
+        await connection.execute((release / "ledger.sql").read_text(encoding="utf-8"))

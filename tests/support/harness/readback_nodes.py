@@ -10,8 +10,8 @@ from typing import Any
 import asyncpg
 
 from ledger.database.embedded import EmbeddedPostgres
-from tests.real_servers.live.sources.records import RowKey
-from tests.real_servers.live.sources.server import Row
+from tests.support.harness.readback_records import RowKey
+from tests.support.servers.live_source import Row
 
 _PAGE_SIZE = 500
 _INTERNAL_PEERS = ("Core", "Profile", "Template")

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 
-from tests.real_servers.live.sources.server import Row, SourceServer
 from tests.support.harness.source_edits import SourceEdits
 from tests.support.plans.planning import operations
+from tests.support.servers.live_source import Row, SourceServer
 
 PERMISSION_TYPE = "users.objectpermission"
 _LOG_TYPE = "core.objectchange"

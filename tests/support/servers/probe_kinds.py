@@ -1,7 +1,6 @@
-"""The probe kinds that the cases use, and their loading into a real server."""
+"""The probe kinds that the contract cases use, and their loading into a real server."""
 
 import json
-from pathlib import Path
 from typing import Any
 
 import httpx
@@ -9,9 +8,8 @@ import yaml
 
 from scripts.paths import ROOT
 
-HERE = Path(__file__).parent
-PROBE_FILE = HERE / "probe-schema.yml"
-SERVED_FILE = HERE.parent / "recorded" / "probe-schema.json"
+PROBE_FILE = ROOT / "tests/data/probe-kinds/declared.yml"
+SERVED_FILE = ROOT / "tests/data/probe-kinds/served.json"
 INVENTORY_FILE = ROOT / "examples/data/schema-api.json"
 
 _LOAD_SECONDS = 300.0

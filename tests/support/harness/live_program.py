@@ -9,8 +9,8 @@ from typing import Any
 
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact, load_plan_artifact
-from tests.real_servers.live.infrahub import LiveBranch
 from tests.support.harness.cli import run_main
+from tests.support.servers.live_infrahub import LiveBranch
 
 
 @dataclass(frozen=True)

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 from scripts.paths import ROOT
-from tests.real_servers.live.inventories import read_rows
-from tests.real_servers.live.sources.server import Row, SourceServer
+from tests.support.plans.inventories import read_rows
+from tests.support.servers.live_source import Row, SourceServer
 
 _DEMO = ROOT / "examples/data/netbox-demo-data/day1"
 _PEER_ENDPOINTS = {

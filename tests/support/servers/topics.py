@@ -1,9 +1,12 @@
 """Direct access to the topics of a real broker."""
 
 import asyncio
+import json
+import subprocess
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from typing import Any
 
 from aiokafka import AIOKafkaConsumer, TopicPartition
 from aiokafka.admin import NewTopic, RecordsToDelete
@@ -17,6 +20,7 @@ from ledger.kafka.aiokafka_internals import forbid_topic_creation, get_client
 from ledger.kafka.client import open_admin, open_producer
 from ledger.kafka.messages import Message, encode_commit
 from ledger.kafka.settings import KafkaSettings
+from scripts.servers.kafka_broker import KafkaCluster
 from tests.support.ledgers.store import make_commit
 from tests.support.waiting import until_true
 
@@ -124,3 +128,13 @@ async def keep_running(component: Intake | Relay) -> AsyncIterator[None]:
         task = tasks.create_task(run())
         yield
         task.cancel()
+
+
+def read_topic(kafka: KafkaCluster, topic: str) -> list[dict[str, Any]]:
+    """Return the messages in the form that their schemas describe, each with its partition."""
+    command = ["kcat", "-C", "-b", kafka.bootstrap(), "-t", topic, "-e", "-q", "-J", "-X", "fetch.wait.max.ms=10"]
+    messages = []
+    for raw in map(json.loads, subprocess.check_output(command, timeout=60).splitlines()):
+        headers = dict(zip(raw["headers"][::2], raw["headers"][1::2], strict=True))
+        messages.append(raw | {"key": json.loads(raw["key"]), "headers": headers, "body": json.loads(raw["payload"])})
+    return messages

@@ -11,7 +11,7 @@ from infrahub_sdk.schema import MainSchemaTypesAPI
 
 from ledger.plan.canonical import canonical_identity, canonical_json_bytes
 from ledger.plan.model import PlannedOperation
-from tests.real_servers.live.infrahub import LiveBranch
+from tests.support.servers.live_infrahub import LiveBranch
 
 _PAGE_SIZE = 100
 _ADDRESSES = (IPv4Interface, IPv6Interface, IPv4Network, IPv6Network)

@@ -7,7 +7,7 @@ from fnmatch import fnmatchcase
 from functools import cache
 from typing import Any
 
-from tests.real_servers.live.sources.server import Row
+from tests.support.servers.live_source import Row
 
 RowKey = tuple[str, str]
 """An endpoint, and the id of one of its rows."""
