@@ -96,7 +96,10 @@ def _inherit(commit: PlanCommit, triggered_by: Sequence[Principal], predecessors
     reasons, people = [], list(triggered_by)
     for earlier in predecessors:
         reasons.append(RunReason(earlier.run_id, earlier.committer, earlier.reason))
-        people += earlier.triggered_by
+        # No checksum covers the list of predecessors. Anybody may type a reason, but must not credit others at will.
+        is_own_request = earlier.approval is not None and earlier.source == commit.source
+        if is_own_request:
+            people += earlier.triggered_by
     reason = inherit_reasons(commit.reason, reasons)
     return commit.model_copy(update={"reason": reason, "triggered_by": list_distinct(people)})
 

@@ -2,16 +2,19 @@
 
 import csv
 import io
+import json
 
 import pytest
 from pydantic import SecretStr
 
+from ledger import DocumentSource
 from ledger.app.sync.schedules import request_follow_up, trigger_sync
 from ledger.app.tokens import Role, create_token
 from ledger.core.errors import UsageError
 from ledger.core.principal import SCHEDULER, Principal
 from ledger.kafka.messages import decode_commit, encode_commit
 from ledger.lifecycle.run import Run
+from producers.run_directory import update_run_record
 from tests.support.harness.installation import NAME, Installation
 from tests.support.web.api import BASE, served
 from tests.support.web.visitors import visitor
@@ -235,3 +238,26 @@ async def test_published_commit_cannot_credit_anybody_else(site: Installation) -
 
     assert list_names(run) == ["bob"]
     assert decode_commit(encode_commit(run.commit)).triggered_by == []
+
+
+async def apply_with_predecessor(site: Installation, name: str, predecessor: Run) -> Run:
+    """Apply a document under a source name, after editing its ``run.json`` so that it lists an earlier run."""
+    path = site.cli.folder / "extra.ndjson"
+    path.write_text(json.dumps({"@type": "upsert", "object": "BuiltinTag", "value": {"z": {"name": "z"}}}))
+    plan = await site.app.plan(DocumentSource(path, name, branch=site.cli.branch))
+    update_run_record(plan.run_dir, predecessors=[predecessor.run_id])
+    return await site.app.apply(plan.run, expected_checksum=plan.plan_checksum)
+
+
+async def test_plan_inherits_no_people_from_a_run_that_was_never_a_request(site: Installation, run_of_bob: Run) -> None:
+    run = await apply_with_predecessor(site, run_of_bob.source, run_of_bob)
+
+    assert list_names(run) == []
+
+
+async def test_plan_inherits_no_people_from_the_request_of_another_source(site: Installation) -> None:
+    request = await request_deletes(site, "bob")
+
+    run = await apply_with_predecessor(site, "other", request)
+
+    assert list_names(run) == []
