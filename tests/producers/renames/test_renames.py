@@ -212,6 +212,19 @@ async def test_key_of_a_dropped_object_that_another_source_links_to_is_freed_as_
     assert (await lab.plan("a", renamed, config=TRACKED, **PRUNE)).deletes_count == 1
 
 
+async def test_two_sources_swap_names_as_advised(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"east": {"id": 1}}}, config=TRACKED)
+    await lab.sync("b", {"Host": {"west": {"id": 1}}}, config=TRACKED)
+    east, west = lab.find("east").id, lab.find("west").id
+    [problem] = (await lab.plan("a", {"Host": {"west": {"id": 1}}}, config=TRACKED, continue_on_error=True)).findings
+    assert "temporary name" in problem.next_action
+
+    await lab.sync("b", {"Host": {"temporary": {"id": 1}}}, config=TRACKED)
+    await lab.sync("a", {"Host": {"west": {"id": 1}}}, config=TRACKED)
+    await lab.sync("b", {"Host": {"east": {"id": 1}}}, config=TRACKED)
+    assert (lab.find("west").id, lab.find("east").id) == (east, west)
+
+
 async def test_rename_that_waits_for_the_correction_of_a_nameless_row_is_a_problem(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"old": {"id": 1}, "spare": {"id": 2}}}, config=TRACKED)
     inventory: Inventory = {"Host": {"old": {"id": 2}, "bad": {"id": 3, "name": None}}}
