@@ -5,6 +5,10 @@ to unblock a sync requests a pass. Unpausing does so in the SQL function ``contr
 
 The database starts no pass during a freeze, or while a run of the source is queued (``ledger.claim_pass``). The pass
 therefore plans after an approved or resumed run has ended. Failed writes keep backing off.
+
+A rejection does not pass through the writer, so keeping an edit cannot close another source's open Proposed Change in
+which a person has agreed to overwrite that edit. Only that source's next pass closes it. A merge before then overwrites
+the edit, and the history shows both decisions.
 """
 
 from collections.abc import Collection

@@ -3,6 +3,9 @@
 The ledger keeps one event log for each address and branch, and allows one writer per log. If a known server got a
 second log under a new address, two writers could change the same branch at once. This module recognises the server by
 its deployment id, and refuses to start a second log.
+
+A server that reports no id cannot be recognised. It gets a log for each of its addresses, unless the settings list them
+under ``aliases``.
 """
 
 from collections.abc import Sequence

@@ -2,6 +2,9 @@
 
 Kafka gives each commit to only one member of a group. A worker of another ledger that joined the group would take
 commits that this ledger then never receives. Each offset is therefore committed with the id of its ledger.
+
+A group has no id before its first worker, after a reset, and once Kafka has expired its offsets. It then goes to
+whichever worker joins first, and must be reset if that worker belongs to the wrong ledger.
 """
 
 from collections.abc import Iterable

@@ -11,6 +11,8 @@ The same data always produces the same snapshot. Node ids never appear, and a la
 The user can choose which kinds to export. If sites are not exported, the device refers to ams by the site's
 human-friendly id. If the site has no human-friendly id, the snapshot includes a minimal upsert for the site, with only
 the ``matchOn`` fields.
+
+A snapshot does not keep the origin of a link. One that an object inherits from a profile is restored as a direct link.
 """
 
 import hashlib

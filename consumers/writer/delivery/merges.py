@@ -4,6 +4,9 @@ Infrahub shows the status ``MERGED`` only while the branch exists. For a deleted
 event in Infrahub, and then for a merged Proposed Change that apply-ledger opened. As a last resort, it compares the
 data. For example, if a device was created only on ``week1`` and now exists on the default branch, then ``week1`` was
 merged.
+
+By default, Infrahub forgets a merge event after a week. A merge that only the data reveals has no time and no author.
+If the default branch has no value that was written on the branch, the merge is never recorded.
 """
 
 from collections import defaultdict

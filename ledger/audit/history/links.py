@@ -9,6 +9,10 @@ For example, a run moves one end of cable ``patch-77`` from ``sw1`` to ``sw3``. 
 
 The ledger stores only the first line, as a row of the ``field_write`` table. The other two lines are *reverse writes*,
 which this module computes on demand.
+
+A link is recorded without the id of its peer if the write is in doubt, if its list has more than about 6,500 links, or
+if the relationship's name suggests a secret. Such a peer is found by name. If somebody has replaced sw1 by hand with
+another sw1, the link can therefore be shown on the wrong device.
 """
 
 from collections import defaultdict

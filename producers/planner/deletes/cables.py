@@ -14,6 +14,9 @@ ports to the cable, no matter who created those references. There are three exce
 
 The schema does not say that a cable depends on its ports. A sync nevertheless treats the cable's ends as references, so
 that a cable which stays blocks the delete of sw1. Only an update of the cable itself may take an end off it.
+
+Cables are recognised by their shape in the schema. If VLANs have that shape, a VLAN is also deleted while ports link to
+it.
 """
 
 from collections.abc import Iterator, Sequence

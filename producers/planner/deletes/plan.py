@@ -14,6 +14,10 @@ delete of a root in two cases:
 For example, suppose that the roots are a device and its site. The device refers to the site, so the device and its
 interfaces are deleted first. If one interface must stay, the device cannot be deleted. The device then blocks the
 delete of the site too.
+
+A cascade within one kind runs in both directions. If a location cascades to its child locations of the same kind, the
+delete of a child also takes its parent, unless the parent must stay. Objects whose mandatory references form a cycle
+are blocked until a person removes one of the links.
 """
 
 from collections import Counter, defaultdict

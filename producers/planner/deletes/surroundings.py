@@ -7,6 +7,10 @@ the cable is deleted on its own, waits for its switch, or stays.
 Both systems are read in full instead if there are more than ``MAX_SURROUNDINGS`` such objects, or if their rows cannot
 be fetched by id, as with ``for_each``, ``id_column`` or ``track_renames: false``. If the source was read in full
 anyway, as a file is, only the objects in Infrahub are checked.
+
+A request can therefore list a delete that a full read would omit. Suppose that sw1 is deleted in NetBox, and that an
+unrelated switch takes the name sw1, or becomes an invalid row, without an entry in the change log. A full read would
+keep sw1, because that row may describe it. Such a delete always waits for a person.
 """
 
 from collections import defaultdict

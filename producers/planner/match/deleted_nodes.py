@@ -3,6 +3,8 @@
 Suppose that somebody has deleted the port eth1 of sw1. The source's claim on the deleted node remains, and ties the row
 of that port to the node. If a person has kept the deletion, the rejected create does the same for a source that has
 never claimed the port, such as a snapshot. Both have the id of sw1, so the row is found even after sw1 is renamed.
+
+Only a row id outlasts a rename of the port itself. In a sheet without ids, the renamed row is a new object.
 """
 
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence

@@ -20,6 +20,9 @@ been removed from the source.
 A duplicate can also involve two sources. Suppose that source A has renamed or deleted sw1, but that change is not
 applied yet. Source B now adds a row sw1 with different values, which probably describes a new device. This row waits
 too. Otherwise B's new device would be permanently matched with the Infrahub object for A's old device.
+
+A CSV row with too many or too few cells has no identity, so it takes no part in this. While row 1 is malformed in that
+way, row 2 is used for sw1.
 """
 
 from collections import defaultdict

@@ -21,6 +21,10 @@ name, even if it is empty, or else by a single object.
 
 Only locations are recognised by their contents. Giving every device a new platform or role looks the same in a sheet,
 but is not a rename.
+
+A placeholder that is named after its site, such as the location ``Liege/unassigned-floor``, is not always renamed with
+that site. Its racks then move to a new placeholder, and the empty one stays until it is pruned. The same applies to a
+placeholder VLAN group whose mapping entry reads the VLANs instead of the sites.
 """
 
 from collections import Counter, defaultdict

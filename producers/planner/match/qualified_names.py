@@ -23,6 +23,9 @@ A derived record never takes the name of an Infrahub object that has a different
 match the rack R1 of another site, and the plan would move that rack with all of its contents. However, the
 other site may be the same site under its old name. Only matching can tell, so the records are matched once on trial. A
 rack whose site turns out to be renamed keeps its plain name.
+
+If a site is replaced instead of renamed, its new racks can get names such as ``York/R1``. A later rename of that site
+then also asks to rename them to ``R1``.
 """
 
 from collections import defaultdict

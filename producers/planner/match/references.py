@@ -9,6 +9,9 @@ is skipped. If the link is required, the whole row is skipped.
 
 A reference may point to a row that a filter excludes. This is not an error. ``match.excluded`` handles such
 references after the rows have been matched with Infrahub objects.
+
+A read of the source is not a snapshot. If somebody creates a site and its device during the read, the site can be
+reported as missing. The next sync finds it.
 """
 
 from collections import defaultdict

@@ -24,6 +24,9 @@ A key cannot be set to null. If sw1 and sw2 swap their names, sw1 therefore gets
     1. Temporary rename: rename "sw1" to "sw2-1f3c9e02".
     2. Rename "sw2" to "sw1".
     3. Rename "sw2-1f3c9e02" to "sw2".
+
+Two cables cannot exchange their ports in this way if the schema makes their ends mandatory. One of them must move to a
+free port first.
 """
 
 from collections.abc import Sequence, Set

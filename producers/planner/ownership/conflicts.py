@@ -11,6 +11,9 @@ such as a tag, has no single end and never conflicts.
 
 A null or blank value never causes a conflict. However, a blank cannot clear a value that another source supplies. Nor
 can a blank clear a value that only other sources have supplied in the past.
+
+Precedence lets a source move a device only if its mapping can also take the device out of its old site. A source that
+maps only the list of devices of the new site cannot, so it must map the ``site`` of each device instead.
 """
 
 from collections import defaultdict

@@ -5,6 +5,9 @@ are detected from the current status of each sync.
 
 A pass replaces a stale plan by itself, so the event of that refusal does not tell whether anything has failed. Such a
 run is reported only if the status of its sync shows that the pass has given up.
+
+A success that was stamped while the database's clock was ahead stays the ``last_success`` until the next one. The
+recovery from a failure between the two may be reported only once that time has passed.
 """
 
 import json
