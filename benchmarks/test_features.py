@@ -28,6 +28,19 @@ def test_every_feature_passes_its_check(tmp_path: Path) -> None:
     assert exit_code == 0
 
 
+@pytest.mark.slow
+@pytest.mark.weekly
+@pytest.mark.skipif(sys.platform != "linux", reason="The benchmark reads a server's memory from /proc.")
+def test_published_features_need_no_others(tmp_path: Path) -> None:
+    exit_code = main(["--published", "--smoke", "--one-size", "--rounds", "1", "--state", str(tmp_path)])
+
+    samples = json.loads((tmp_path / "features.json").read_text(encoding="utf-8"))["samples"]
+    features = {sample["feature"] for sample in samples}
+    assert "sync: one edited port" in features
+    assert "sync: one manual edit" not in features
+    assert exit_code == 0
+
+
 def test_ratio_to_the_baseline_is_the_median_of_the_rounds_ratios() -> None:
     ours = [build_sample(seconds) for seconds in (1, 8, 3)]
     theirs = [build_sample(seconds, is_baseline=True) for seconds in (2, 4, 4)]

@@ -39,10 +39,10 @@ class Worker:
         Raises:
             RuntimeError: The pass has failed, or the worker has ended.
         """
-        before = sum_descendant_seconds(self.process)
+        before = _sum_descendant_seconds(self.process)
         run_command(["syncs", "trigger", self.sync], self.folder, self.environment, executable=self.executable)
         self.wait_for_log("pass ended")
-        return sum_descendant_seconds(self.process) - before
+        return _sum_descendant_seconds(self.process) - before
 
     def measure_memory(self) -> float:
         """Return the proportional set size of the worker and its descendants in MiB. Only Linux reports it."""
@@ -85,7 +85,7 @@ def start_worker(executable: Path, folder: Path, environment: Mapping[str, str],
             process.communicate()
 
 
-def sum_descendant_seconds(parent: psutil.Process) -> float:
+def _sum_descendant_seconds(parent: psutil.Process) -> float:
     """Return the processor time of a process's descendants so far, including those that have ended."""
     own = parent.cpu_times()
     total = own.children_user + own.children_system

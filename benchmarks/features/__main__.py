@@ -11,8 +11,8 @@ from benchmarks.features.installation import cache_bytecode
 from benchmarks.features.report import format_report
 from benchmarks.features.rounds import GROUPS, Sample, Variant, run_round
 from benchmarks.installation import THIS_EXECUTABLE
+from benchmarks.machine import describe_machine
 from benchmarks.network.inventory import MAX_SITES, OBJECTS_PER_SITE, Shape
-from benchmarks.report import describe_machine
 
 _GROWTH = 10
 _SMOKE_SHAPE = Shape(sites=1, devices=6, ports=2)
@@ -30,7 +30,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     samples: list[Sample] = []
     for number in range(1, options.rounds + 1):
         print(f"Round {number} of {options.rounds}", file=sys.stderr)
-        samples += run_round(variants, options.only or GROUPS, state / "bytecode")
+        samples += run_round(variants, options.only or GROUPS, state / "bytecode", only_published=options.published)
         variants.reverse()  # This cancels a drift in the machine's speed.
         _save_results(samples, number, state)  # An interrupted benchmark keeps its finished rounds.
 
@@ -65,6 +65,7 @@ def _parse_arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser.add_argument("--rounds", type=int, default=3, help="default 3")
     parser.add_argument("--baseline", type=Path, help="the apply-ledger executable of another virtual environment")
     parser.add_argument("--only", action="append", choices=GROUPS, help="time the first load and this group")
+    parser.add_argument("--published", action="store_true", help="time only the features whose figures are published")
     parser.add_argument("--smoke", action="store_true", help="use tiny sites, only to check that the steps run")
     parser.add_argument("--state", type=Path, default=Path(".state/bench"), help="directory for the results")
     options = parser.parse_args(arguments)

@@ -7,7 +7,7 @@ from benchmarks.features.group import Group, feature
 from benchmarks.features.installation import Output
 from benchmarks.features.model import Cost, expect, expect_at_least, expect_text
 from benchmarks.features.sources import DEVICE
-from benchmarks.features.syncs import time_edit, time_unchanged_pass
+from benchmarks.features.syncs import time_device_edit, time_unchanged_pass
 
 _REVERT_ROUTE = "/api/v1/bindings/{binding_id}/runs/{run_id}/revert"
 
@@ -15,7 +15,7 @@ _REVERT_ROUTE = "/api/v1/bindings/{binding_id}/runs/{run_id}/revert"
 class Reverts(Group):
     """A run that edits a port of each device, and its reverts."""
 
-    @feature("sync: an edit on each device")
+    @feature("sync: an edit on each device", is_published=True)
     def edit(self) -> Cost:
         ports = self.sources.list_first_ports()
         self._descriptions = [port["description"] for port in ports]
@@ -28,7 +28,7 @@ class Reverts(Group):
         self._run_id = run["run_id"]
         return output.cost
 
-    @feature("revert --only: one device")
+    @feature("revert --only: one device", is_published=True)
     def revert_part(self) -> Cost:
         output = self.installation.run(f"revert {self._run_id} --only {DEVICE} --output json")
         expect("the number of operations", output.json["operations_count"], 1)
@@ -48,7 +48,7 @@ class Reverts(Group):
         expect("the number of operations", output.json["result"]["plan"]["operations_count"], 1)
         return output.cost
 
-    @feature("revert")
+    @feature("revert", is_published=True)
     def revert(self) -> Cost:
         output = self.installation.run(f"revert {self._run_id} --output json")
         self._plan = output.json
@@ -65,6 +65,9 @@ class Reverts(Group):
         for port, description in zip(self.sources.list_first_ports(), self._descriptions, strict=True):
             port["description"] = description
         self.sources.write()
+        status = self.installation.run("status netbox --output json").json
+        if status["state"] == "paused":  # In a baseline up to 1.0.0rc4, a revert pauses the schedule.
+            self.installation.run("syncs unpause netbox")
         self.installation.sync()
         return output.cost
 
@@ -86,13 +89,13 @@ class Deletes(Group):
         shape = self.sources.shape
         return [f"s{site:03}-sw{shape.devices - 3:02}" for site in range(shape.sites)]
 
-    @feature("sync: request the delete of a switch")
+    @feature("sync: request the delete of a switch", is_published=True)
     def request_one(self) -> Cost:
         return self._request_deletes([self._kept_switch])
 
     @feature("sync: one edit while that waits")
     def edit_while_waiting(self) -> Cost:
-        return time_edit(self.installation)
+        return time_device_edit(self.installation)
 
     @feature("sync: the pass after it")
     def pass_while_waiting(self) -> Cost:
@@ -108,7 +111,7 @@ class Deletes(Group):
         expect_text(output.text, self._kept_switch)
         return output.cost
 
-    @feature("reject: keep the switch")
+    @feature("reject: keep the switch", is_published=True)
     def keep(self) -> Cost:
         output = self._decide("reject")
         run = self.installation.run(f"runs show {self._request_id} --output json").json
@@ -122,11 +125,11 @@ class Deletes(Group):
         expect("that the switch exists", self.installation.find_device(self._kept_switch) is not None, True)
         return output.cost
 
-    @feature("sync: request the delete of a switch in each site")
+    @feature("sync: request the delete of a switch in each site", is_published=True)
     def request_many(self) -> Cost:
         return self._request_deletes(self._retired_switches)
 
-    @feature("approve: delete them")
+    @feature("approve: delete them", is_published=True)
     def approve(self) -> Cost:
         output = self._decide("approve")
         self._deleted = output.json["deleted"]

@@ -9,11 +9,14 @@ from benchmarks.features.model import Cost
 from benchmarks.features.server import Server, run_server
 
 
-def feature[Step: Callable[..., Cost]](name: str) -> Callable[[Step], Step]:
-    """Mark a method of a group as a feature. It checks its result, and returns the cost of the part that counts."""
+def feature[Step: Callable[..., Cost]](name: str, *, is_published: bool = False) -> Callable[[Step], Step]:
+    """Mark a method of a group as a feature. It checks its result, and returns the cost of the part that counts.
+
+    ``--published`` runs only the features with ``is_published``. So a step that one of them needs has that mark too.
+    """
 
     def mark(step: Step) -> Step:
-        vars(step)["feature_name"] = name
+        vars(step).update(feature_name=name, is_published=is_published)
         return step
 
     return mark
@@ -32,9 +35,12 @@ class Group:
         self.processes = processes
 
     @classmethod
-    def list_features(cls) -> dict[str, Callable[[Group], Cost]]:
+    def list_features(cls, *, only_published: bool) -> dict[str, Callable[[Group], Cost]]:
         """Return the features by name, in the order of their definition."""
-        return {step.feature_name: step for step in vars(cls).values() if hasattr(step, "feature_name")}
+        steps = [step for step in vars(cls).values() if hasattr(step, "feature_name")]
+        if only_published:
+            steps = [step for step in steps if step.is_published]
+        return {step.feature_name: step for step in steps}
 
     @cached_property
     def server(self) -> Server:

@@ -25,6 +25,7 @@ from tests.support.harness.real_writer import TOKEN
 
 _SCHEMA = Path(__file__).parents[2] / "tests/data/schema-library/schema-api.json.xz"
 _CLIENT = Path(__file__).with_name("client.py")
+_CACHE_FOLDER = ".infrahub-sync-cache"
 _SETTINGS = """\
 [[destination]]
 url = "{url}"
@@ -37,6 +38,7 @@ schedule = "0 0 29 2 *"
 prune = true
 """
 _MAX_ERROR_LENGTH = 600
+_MAX_PASSES_TO_REST = 4
 
 
 @dataclass(frozen=True)
@@ -89,6 +91,21 @@ class Installation:
         """Run one pass, which may leave a request."""
         command = f"sync --yes --config-file {source}.yml --output json {options}"
         return self.run(command, expected=(ExitCode.DONE, ExitCode.APPROVAL_MISSING))
+
+    def bring_to_rest(self, source: str = "netbox") -> None:
+        """Run passes until one makes no plan, as a schedule does between two edits."""
+        for _ in range(_MAX_PASSES_TO_REST):
+            if self.sync(source).json["shortcut"]:
+                return
+        raise WrongResultError(f"The sync {source} still plans after {_MAX_PASSES_TO_REST} passes.")
+
+    def measure_disk_mib(self) -> float:
+        """Return the size of the database without its write-ahead log, and of the saved plans and caches."""
+        command = ["du", "--summarize", "--total", "--block-size=1K", "--exclude=pg_wal", "ledger", _CACHE_FOLDER]
+        # The exit code is 1 if PostgreSQL removes a file meanwhile, but the total is still right.
+        sizes = subprocess.run(command, cwd=self.folder, stdout=subprocess.PIPE, text=True, check=False).stdout
+        total_kib, _ = sizes.splitlines()[-1].split()
+        return int(total_kib) / 1024
 
     def find_device(self, name: str) -> dict[str, Any] | None:
         """Read a device's id and description from the sandbox."""

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 
 _MIN_SECONDS = 0.3
 
@@ -24,12 +24,19 @@ class Cost:
         cpu_seconds: The processor time of apply-ledger alone.
         peak_mib: The peak memory of apply-ledger alone.
         rows: The objects that the sandbox has returned.
+        disk_mib: The size of the ledger and of the saved plans and caches afterwards.
     """
 
     seconds: float
     cpu_seconds: float | None = None
     peak_mib: float | None = None
     rows: int | None = None
+    disk_mib: float | None = None
+
+    def describe(self) -> str:
+        """Return the figures that are known, as one line."""
+        figures = [f"{name} {round(value, 3)}" for name, value in asdict(self).items() if value is not None]
+        return ", ".join(figures)
 
 
 def expect(subject: str, found: object, expected: object) -> None:

@@ -25,13 +25,13 @@ def format_report(samples: Sequence[Sample]) -> str:
 
     tables = []
     for size in sizes:
-        headings = ["Wall time (s)", "CPU time (s)", "Memory (MiB)", "Rows from Infrahub"]
+        headings = ["Wall time (s)", "CPU time (s)", "Memory (MiB)", "Rows from Infrahub", "Disk (MiB)"]
         if has_baseline:
             headings += [f"{label} ÷ baseline" for label in _METRICS.values()]
         rows = {}
         for name in names:
             ours = rounds[name, size, False]
-            rows[name] = [_format_median(ours, metric) for metric in (*_METRICS, "rows")]
+            rows[name] = [_format_median(ours, metric) for metric in (*_METRICS, "rows", "disk_mib")]
             if has_baseline:
                 rows[name] += _format_ratios(ours, rounds[name, size, True], _MAX_BASELINE_RATIO)
         tables.append(_format_table(f"{size:,} objects", headings, rows))

@@ -14,7 +14,7 @@ class Setup(Group):
         expect_text(output.text, "sync")
         return output.cost
 
-    @feature("init")
+    @feature("init", is_published=True)
     def init(self) -> Cost:
         output = self.installation.run("init netbox --name other --no-extension --create --config-file other.yml")
         mapping = self.installation.folder / "other.yml"
@@ -22,7 +22,7 @@ class Setup(Group):
         mapping.unlink()  # Otherwise the folder would have one more sync.
         return output.cost
 
-    @feature("doctor")
+    @feature("doctor", is_published=True)
     def doctor(self) -> Cost:
         output = self.installation.run("doctor --config-file netbox.yml --output json")
         expect_text(output.text, self.installation.url)
@@ -32,7 +32,7 @@ class Setup(Group):
 class Reports(Group):
     """Questions to the ledger. The first load gives the least that each must find."""
 
-    @feature("status")
+    @feature("status", is_published=True)
     def status(self) -> Cost:
         return self._time_search("status", "netbox")
 
@@ -48,15 +48,25 @@ class Reports(Group):
         expect("the number of created objects", output.json["created"], self.sources.first_count)
         return output.cost
 
-    @feature("blame")
+    @feature("show", is_published=True)
+    def show(self) -> Cost:
+        return self._time_search(f"show {self.installation.first_run}", "InterfacePhysical")
+
+    @feature("show --output json")
+    def show_json(self) -> Cost:
+        output = self.installation.run(f"show {self.installation.first_run} --output json")
+        expect("the number of resources", len(output.json["resources"]), self.sources.first_count)
+        return output.cost
+
+    @feature("blame", is_published=True)
     def blame(self) -> Cost:
         return self._time_search(f"blame {DEVICE}", "leaf")
 
-    @feature("history: one device")
+    @feature("history: one device", is_published=True)
     def history(self) -> Cost:
         return self._time_search(f"history {DEVICE}", "leaf")
 
-    @feature("history: a period, as CSV")
+    @feature("history: a period, as CSV", is_published=True)
     def period(self) -> Cost:
         return self._time_listing(f"history {self._read_period_of_load()} --output csv")
 
@@ -68,13 +78,13 @@ class Reports(Group):
     def replay(self) -> Cost:
         return self._time_listing("replay --output ndjson")
 
-    @feature("replay --state")
+    @feature("replay --state", is_published=True)
     def state(self) -> Cost:
         output = self.installation.run("replay --state --output ndjson")
         expect_at_least("objects", output.count_records(), self.sources.count_objects())
         return output.cost
 
-    @feature("replay --diff")
+    @feature("replay --diff", is_published=True)
     def state_diff(self) -> Cost:
         run = self.installation.run(f"runs show {self.installation.first_run} --output json").json
         return self._time_listing(f"replay --diff {run['started_position']} {run['ended_position']} --output ndjson")
@@ -103,15 +113,15 @@ class Reports(Group):
 class Audit(Group):
     """Commands that read the whole log."""
 
-    @feature("verify --log-only")
+    @feature("verify --log-only", is_published=True)
     def verify_log(self) -> Cost:
         return self._time_verify("--log-only")
 
-    @feature("verify")
+    @feature("verify", is_published=True)
     def verify(self) -> Cost:
         return self._time_verify("")
 
-    @feature("checkpoint publish")
+    @feature("checkpoint publish", is_published=True)
     def checkpoint(self) -> Cost:
         self.installation.run("checkpoint key new auditor")
         output = self.installation.run("checkpoint publish --to checkpoints --output json")
@@ -119,18 +129,18 @@ class Audit(Group):
         expect_at_least("signed events", checkpoint["position"], self.sources.first_count)
         return output.cost
 
-    @feature("export")
+    @feature("export", is_published=True)
     def export(self) -> Cost:
         output = self.installation.run("export exported --output json")
         (export,) = output.json
         expect_at_least("signed events", export["signed_position"], self.sources.first_count)
         return output.cost
 
-    @feature("verify --export")
+    @feature("verify --export", is_published=True)
     def verify_export(self) -> Cost:
         return self._time_verify("--export exported")
 
-    @feature("rebuild")
+    @feature("rebuild", is_published=True)
     def rebuild(self) -> Cost:
         output = self.installation.run("rebuild --output json")
         (result,) = output.json

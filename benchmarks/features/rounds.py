@@ -11,7 +11,7 @@ from benchmarks.features.group import Group
 from benchmarks.features.installation import open_installation
 from benchmarks.features.model import Cost, MissingFeatureError
 from benchmarks.features.reports import Audit, Reports, Setup
-from benchmarks.features.syncs import FurtherSources, Load, Passes, Python, Schedules
+from benchmarks.features.syncs import FurtherSources, Load, Passes, Python, Schedules, SmallSource
 from benchmarks.features.tables import Tables
 from benchmarks.features.web import Api, Pages
 from benchmarks.network.inventory import Shape
@@ -24,6 +24,7 @@ GROUPS: Mapping[str, type[Group]] = {
     "reverts": Reverts,
     "deletes": Deletes,
     "freezes": Freezes,
+    "small-source": SmallSource,
     "sources": FurtherSources,
     "python": Python,
     "reports": Reports,
@@ -32,7 +33,7 @@ GROUPS: Mapping[str, type[Group]] = {
     "sql": Tables,
     "audit": Audit,
 }
-"""The groups that read come last, so that their ledger has deletes, keeps and many small runs."""
+"""The groups that read come last, so that their ledger has deletes and keeps."""
 
 
 @dataclass(frozen=True)
@@ -56,7 +57,9 @@ class Sample:
     failure: str | None = None
 
 
-def run_round(variants: Sequence[Variant], only: Collection[str], bytecode_cache: Path) -> list[Sample]:
+def run_round(
+    variants: Sequence[Variant], only: Collection[str], bytecode_cache: Path, *, only_published: bool
+) -> list[Sample]:
     """Give each variant a new installation, and time the first load and the groups in ``only``.
 
     All variants finish a feature before the next one starts, so a ratio compares adjacent measurements.
@@ -73,7 +76,7 @@ def run_round(variants: Sequence[Variant], only: Collection[str], bytecode_cache
                 continue
             with ExitStack() as processes:
                 groups = {variant: group_class(installations[variant], processes) for variant in variants}
-                for name, step in group_class.list_features().items():
+                for name, step in group_class.list_features(only_published=only_published).items():
                     for variant, group in groups.items():
                         sample = Sample(group_name, name, group.sources.first_count, variant.is_baseline)
                         samples.append(_take_turn(sample, step, group))
@@ -92,5 +95,5 @@ def _take_turn(sample: Sample, step: Callable[[Group], Cost], group: Group) -> S
         failure = f"{type(error).__name__}: {error}"
         print(f"{label}: FAILED with {failure}", file=sys.stderr)
         return replace(sample, failure=failure)
-    print(f"{label}: {cost.seconds:.3g} s", file=sys.stderr)
+    print(f"{label}: {cost.describe()}", file=sys.stderr)
     return replace(sample, cost=cost)

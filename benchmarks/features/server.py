@@ -14,7 +14,6 @@ import psutil
 
 from benchmarks.features.installation import Installation, Output
 from benchmarks.features.model import Cost, MissingFeatureError, WrongResultError, repeat_briefly
-from benchmarks.memory import parse_peak_mib
 
 _POLL_SECONDS = 0.02
 _START_SECONDS = 120
@@ -63,7 +62,10 @@ class Server:
         return times.user + times.system
 
     def _read_peak_mib(self) -> float:
-        return parse_peak_mib(Path(f"/proc/{self.process.pid}/status"))
+        status = Path(f"/proc/{self.process.pid}/status").read_text(encoding="ascii")
+        line = next(line for line in status.splitlines() if line.startswith("VmHWM:"))
+        peak_kib = int(line.split()[1])
+        return peak_kib / 1024
 
 
 @contextmanager

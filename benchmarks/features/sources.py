@@ -1,4 +1,4 @@
-"""The files of the three sources, and the edits that the features make to them."""
+"""The files of the sources, and the edits that the features make to them."""
 
 import json
 import shutil
@@ -9,6 +9,7 @@ from benchmarks.network.inventory import MAPPINGS, SOURCES, Inventory, Row, Shap
 
 DEVICE = "s000-sw00"
 """The first device. No feature deletes it."""
+_FREE_ADDRESS = "10.0.0.250/24"
 
 
 class Sources:
@@ -31,7 +32,7 @@ class Sources:
             self.write(source)
 
     def count_objects(self) -> int:
-        """Return the number of objects that the sources have now."""
+        """Return the number of objects that ``netbox`` has now."""
         return sum(len(rows) for rows in self.rows["netbox"].values())
 
     def write(self, source: str = "netbox") -> None:
@@ -40,13 +41,22 @@ class Sources:
             lines = [json.dumps(row) + "\n" for row in rows]
             (self._folder / source / f"{endpoint}.jsonl").write_text("".join(lines))
 
-    def edit_device(self) -> str:
-        """Give the first device a new description, and return it."""
+    def edit_first_row(self, endpoint: str, source: str = "netbox") -> str:
+        """Give the first row of an endpoint a description that no other object has, and return it."""
         self._edits += 1
         description = f"Edit {self._edits}"
-        self.rows["netbox"]["devices"][0]["description"] = description
-        self.write()
+        self.rows[source][endpoint][0]["description"] = description
+        self.write(source)
         return description
+
+    def add_address(self) -> str:
+        """Give the first port a further address, and return its DNS name."""
+        addresses = self.rows["netbox"]["addresses"]
+        row_id = addresses[-1]["id"] + 1
+        dns_name = f"new.{DEVICE}.example"
+        addresses.append({"id": row_id, "address": _FREE_ADDRESS, "port": addresses[0]["port"], "dns": dns_name})
+        self.write()
+        return dns_name
 
     def list_first_ports(self, source: str = "netbox") -> list[Row]:
         """Return the first port of each device."""

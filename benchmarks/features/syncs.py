@@ -1,6 +1,8 @@
 """Features that bring sources into Infrahub: the first load, passes, and further sources."""
 
 import time
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import cached_property
 
@@ -11,8 +13,7 @@ from benchmarks.features.model import Cost, expect, expect_at_least, expect_text
 from benchmarks.features.sources import DEVICE
 from benchmarks.worker import Worker, start_worker
 
-_MAX_SMALL_RUNS = 200
-"""One for each device would take an hour at 100,000 objects."""
+_SMALL_RUNS = 10
 
 
 def time_unchanged_pass(installation: Installation, source: str = "netbox", options: str = "") -> Cost:
@@ -22,30 +23,35 @@ def time_unchanged_pass(installation: Installation, source: str = "netbox", opti
     return output.cost
 
 
-def time_edit(installation: Installation) -> Cost:
+def time_device_edit(installation: Installation) -> Cost:
     """Edit one device, and time the pass that writes it."""
-    description = installation.sources.edit_device()
-    output = installation.sync()
+    description = installation.sources.edit_first_row("devices")
+    return _time_one_write(installation, "DcimDevice", "description", description)
+
+
+def _time_one_write(installation: Installation, kind: str, field: str, value: str, source: str = "netbox") -> Cost:
+    """Time a pass that must give one object a value, and write nothing else."""
+    output = installation.sync(source)
     expect("the number of writes", output.json["run"]["applied"], 1)
-    expect("the description", _read_description(installation), description)
+    _expect_one_object(installation, kind, field, value)
     return output.cost
 
 
-def _read_description(installation: Installation) -> str | None:
-    device = installation.find_device(DEVICE)
-    return None if device is None else str(device["description"]["value"])
+def _expect_one_object(installation: Installation, kind: str, field: str, value: str) -> None:
+    answer = installation.query_sandbox(f'{{ {kind}({field}__value: "{value}") {{ count }} }}')
+    expect(f"the number of objects with the {field} {value!r}", answer[kind]["count"], 1)
 
 
 class Load(Group):
     """A new ledger, and a plan that creates every object."""
 
-    @feature("migrate: a new ledger")
+    @feature("migrate: a new ledger", is_published=True)
     def migrate(self) -> Cost:
         output = self.installation.run("migrate")
         expect("the runs of a new ledger", self.installation.run("runs --output json").json, [])
         return output.cost
 
-    @feature("plan")
+    @feature("plan", is_published=True)
     def plan(self) -> Cost:
         output = self.installation.run("plan --config-file netbox.yml --output json")
         plan = output.json
@@ -54,28 +60,17 @@ class Load(Group):
         self._checksum = plan["plan_checksum"]
         return output.cost
 
-    @feature("show")
-    def show(self) -> Cost:
-        output = self.installation.run(f"show {self.installation.first_run}")
-        expect_text(output.text, self._checksum)
-        return output.cost
-
-    @feature("show --output json")
-    def show_json(self) -> Cost:
-        output = self.installation.run(f"show {self.installation.first_run} --output json")
-        expect("the number of resources", len(output.json["resources"]), self.sources.first_count)
-        return output.cost
-
-    @feature("apply")
+    @feature("apply", is_published=True)
     def apply(self) -> Cost:
         run_id = self.installation.first_run
         output = self.installation.run(f"apply {run_id} --expected-checksum {self._checksum} --output json")
         expect("the number of created objects", output.json["created"], self.sources.first_count)
         return output.cost
 
-    @feature("sync: the first pass after it")
+    @feature("sync: the first pass after it", is_published=True)
     def sync(self) -> Cost:
-        return time_unchanged_pass(self.installation)
+        cost = time_unchanged_pass(self.installation)
+        return replace(cost, disk_mib=self.installation.measure_disk_mib())
 
 
 class Schedules(Group):
@@ -89,7 +84,7 @@ class Schedules(Group):
         worker.time_pass()  # The first pass starts the process from which the others are forked.
         return worker
 
-    @feature("syncs trigger: an idle pass")
+    @feature("syncs trigger: an idle pass", is_published=True)
     def idle_pass(self) -> Cost:
         cost = self._time_pass()
         status = self.installation.run("status netbox --output json").json
@@ -97,11 +92,11 @@ class Schedules(Group):
         expect("the runs of the pass", status["last_pass_runs"], [])
         return cost
 
-    @feature("syncs trigger: one edit")
+    @feature("syncs trigger: one edit", is_published=True)
     def edit(self) -> Cost:
-        description = self.sources.edit_device()
+        description = self.sources.edit_first_row("devices")
         cost = self._time_pass()
-        expect("the description", _read_description(self.installation), description)
+        _expect_one_object(self.installation, "DcimDevice", "description", description)
         return cost
 
     def _time_pass(self) -> Cost:
@@ -116,46 +111,83 @@ class Schedules(Group):
 class Passes(Group):
     """Everyday passes on the command line."""
 
-    @feature("sync: one edit")
-    def edit(self) -> Cost:
-        return time_edit(self.installation)
+    @feature("sync: an idle pass", is_published=True)
+    def idle_pass(self) -> Cost:
+        self.installation.bring_to_rest()
+        output = self.installation.sync()
+        expect("the shortcut", output.json["shortcut"], True)
+        return output.cost
+
+    @feature("sync: one edited port", is_published=True)
+    def edit_port(self) -> Cost:
+        self.installation.bring_to_rest()
+        description = self.sources.edit_first_row("ports")
+        return _time_one_write(self.installation, "InterfacePhysical", "description", description)
+
+    @feature("sync: one new address", is_published=True)
+    def add_address(self) -> Cost:
+        self.installation.bring_to_rest()
+        dns_name = self.sources.add_address()
+        return _time_one_write(self.installation, "IpamIPAddress", "fqdn", dns_name)
+
+    @feature("sync: one edited device")
+    def edit_device(self) -> Cost:
+        self.installation.bring_to_rest()
+        return time_device_edit(self.installation)
 
     @feature("sync: the pass after it")
     def next_pass(self) -> Cost:
         return time_unchanged_pass(self.installation)
 
-    @feature("sync: an idle pass")
-    def idle_pass(self) -> Cost:
-        output = self.installation.sync()
-        expect("the shortcut", output.json["shortcut"], True)
-        return output.cost
-
-    @feature("sync --full-extract")
+    @feature("sync --full-extract", is_published=True)
     def full_read(self) -> Cost:
         return time_unchanged_pass(self.installation, options="--full-extract")
 
-    @feature("drift: one manual edit")
+    @feature("drift: one manual edit", is_published=True)
     def drift(self) -> Cost:
-        self._set_description("Typed in Infrahub")
-        output = self.installation.run("drift --output json")
+        with self._edit_by_hand():
+            output = self.installation.run("drift --output json")
         expect("the number of drifted fields", len(output.json), 1)
         return output.cost
 
     @feature("sync: one manual edit")
     def manual_edit(self) -> Cost:
+        with self._edit_by_hand():
+            output = self.installation.sync()
         # Each version follows its own default, which is to hold the update or to apply it.
-        output = self.installation.sync()
         expect("the number of planned writes", output.json["run"]["planned"], 1)
-
-        self._set_description(self.sources.rows["netbox"]["devices"][0]["description"])
         self.installation.sync()  # This ends the request, which the next group does not expect.
         return output.cost
+
+    @contextmanager
+    def _edit_by_hand(self) -> Iterator[None]:
+        self._set_description("Typed in Infrahub")
+        try:
+            yield
+        finally:
+            self._set_description(self.sources.rows["netbox"]["devices"][0]["description"])
 
     def _set_description(self, text: str) -> None:
         device = self.installation.find_device(DEVICE)
         assert device is not None
         data = f'{{id: "{device["id"]}", description: {{value: "{text}"}}}}'
         self.installation.query_sandbox(f"mutation {{ DcimDeviceUpdate(data: {data}) {{ ok }} }}")
+
+
+class SmallSource(Group):
+    """A source of 100 tags, whose cost should not depend on the size of the network beside it."""
+
+    @feature("sync: its first pass", is_published=True)
+    def first_pass(self) -> Cost:
+        output = self.installation.sync("projects")
+        expect("the number of creates", output.json["run"]["created"], len(self.sources.rows["projects"]["tags"]))
+        return output.cost
+
+    @feature("sync: one edit", is_published=True)
+    def edit(self) -> Cost:
+        self.installation.bring_to_rest("projects")
+        description = self.sources.edit_first_row("tags", "projects")
+        return _time_one_write(self.installation, "BuiltinTag", "description", description, "projects")
 
 
 class FurtherSources(Group):
@@ -219,11 +251,9 @@ class FurtherSources(Group):
 class Python(Group):
     """The Python API, which differs from the command line by starting only once. The costs are those of one call."""
 
-    @feature("Python: plan and apply, of many small runs")
+    @feature("Python: plan and apply a small run")
     def small_runs(self) -> Cost:
-        shape = self.sources.shape
-        count = min(shape.sites * shape.devices, _MAX_SMALL_RUNS)
-        return self._time_calls("small-runs", str(count))
+        return self._time_calls("small-runs", str(_SMALL_RUNS))
 
     @feature("Python: blame")
     def blame(self) -> Cost:

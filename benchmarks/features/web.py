@@ -97,7 +97,7 @@ class Pages(Group):
     def _run_path(self) -> str:
         return f"{_BINDING}/runs/{self.installation.first_run}"
 
-    @feature("page: overview")
+    @feature("page: overview", is_published=True)
     def overview(self) -> Cost:
         return self._time_page("/", "/syncs/netbox")
 
@@ -105,27 +105,27 @@ class Pages(Group):
     def sync(self) -> Cost:
         return self._time_page("/syncs/netbox", f"{_BINDING}/runs/")
 
-    @feature("page: runs")
+    @feature("page: runs", is_published=True)
     def runs(self) -> Cost:
         return self._time_page("/runs", f"{_BINDING}/runs/")
 
-    @feature("page: the large run")
+    @feature("page: the large run", is_published=True)
     def run(self) -> Cost:
         return self._time_page(self._run_path, "InterfacePhysical")
 
-    @feature("page: its operations")
+    @feature("page: its operations", is_published=True)
     def operations(self) -> Cost:
         return self._time_page(f"{self._run_path}/operations", f"{self._run_path}/operations/")
 
-    @feature("page: objects")
+    @feature("page: objects", is_published=True)
     def objects(self) -> Cost:
         return self._time_page("/objects", f"{_BINDING}/objects/")
 
-    @feature("page: search")
+    @feature("page: search", is_published=True)
     def search(self) -> Cost:
         return self._time_page("/search?q=s000-sw0", f"{_BINDING}/objects/")
 
-    @feature("page: a device")
+    @feature("page: a device", is_published=True)
     def device(self) -> Cost:
         return self._time_page(_find_object_path(self.server), "leaf")
 
@@ -139,7 +139,7 @@ class Pages(Group):
         expect_at_least("records", output.count_records(), self.sources.first_count)
         return output.cost
 
-    @feature("page: the review of the large run")
+    @feature("page: the review of the large run", is_published=True)
     def review(self) -> Cost:
         output = self.server.send_once("GET", f"{self._run_path}/review")
         expect_text(output.text, "InterfacePhysical")

@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from benchmarks.__main__ import report_results, run_case
 from benchmarks.live import comparison, freshness, inventory, steady_state
 from benchmarks.live.config import OURS, SYNC, LiveConfig
+from benchmarks.live.model import Case
+from benchmarks.live.runner import report_results, run_case
 from benchmarks.live.sizes import SIZES
-from benchmarks.model import Case
 from tests.support.servers.live_infrahub import get_live_infrahub
 from tests.support.servers.live_source import SOURCES_HOME
 

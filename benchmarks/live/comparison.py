@@ -15,9 +15,9 @@ from benchmarks.live.config import LiveConfig
 from benchmarks.live.contenders import ApplyLedger, Contender, InfrahubSync
 from benchmarks.live.content import Objects, differences, read_objects
 from benchmarks.live.inventory import Inventory
+from benchmarks.live.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved
 from benchmarks.live.processes import Usage
 from benchmarks.live.proxy import Traffic, count_traffic
-from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio, run_interleaved_async
 from tests.support.servers.live_infrahub import LiveBranch
 
 
@@ -61,7 +61,7 @@ class Comparison:
         """Run the untimed round, then the timed ones."""
         for side in (self._theirs, self._ours):
             await self._count(side)
-        await run_interleaved_async(
+        await run_interleaved(
             rounds, {"theirs": partial(self._time, self._theirs), "ours": partial(self._time, self._ours)}
         )
         return [*self._compare_usage(), *self._compare_traffic(), self._report_aborts(), self._compare_objects()]

@@ -20,13 +20,13 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from benchmarks.__main__ import report_results, run_case
 from benchmarks.destination import run_sandbox
 from benchmarks.features.model import expect
-from benchmarks.generated_mapping import generate_mapping
 from benchmarks.installation import build_environment, run_command
+from benchmarks.live.generated_mapping import generate_mapping
+from benchmarks.live.model import Case, Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.live.proxy import Traffic, count_traffic
-from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio
+from benchmarks.live.runner import report_results, run_case
 from ledger.core.exit_codes import ExitCode
 from tests.support.servers.live_source import SOURCES_HOME, Row, SourceServer, run_source
 from tests.support.servers.source_permissions import PERMISSION_TYPE, create_viewer, list_inventory_types
@@ -86,8 +86,7 @@ class _Installation:
 
     def run(self, command: str) -> str:
         expected = (ExitCode.DONE, ExitCode.APPROVAL_MISSING)
-        _, output = run_command(command.split(), self.folder, self.environment, expected=expected)
-        return output
+        return run_command(command.split(), self.folder, self.environment, expected=expected)
 
     def sync(self) -> Any:
         return json.loads(self.run("sync --yes --prune --output json"))

@@ -12,8 +12,8 @@ from typing import Any
 from unittest.mock import patch
 
 from benchmarks.live.config import LiveConfig
-from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
-from benchmarks.server import ledger_server
+from benchmarks.live.model import Figure, RunOptions, Series, Target, compute_ratio
+from benchmarks.live.server import ledger_server
 from consumers.writer.admission.freshness.monitor import FreshnessMonitor
 from ledger import Application
 from ledger.app.settings import Settings

@@ -27,11 +27,11 @@ import asyncpg
 import httpx
 import yaml
 
-from benchmarks.__main__ import report_results, run_case
 from benchmarks.installation import THIS_EXECUTABLE, build_environment, run_command
+from benchmarks.live.model import Case, Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.live.proxy import Traffic, count_traffic
-from benchmarks.model import Case, Figure, RunOptions, Series, Target, compute_ratio
-from benchmarks.server import ledger_server, open_connection
+from benchmarks.live.runner import report_results, run_case
+from benchmarks.live.server import ledger_server, open_connection
 from benchmarks.worker import Worker, run_worker
 from ledger.app.worker.scheduler import POLL_INTERVAL
 from ledger.store.ledger import Ledger

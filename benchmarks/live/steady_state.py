@@ -19,10 +19,10 @@ import httpx
 import psutil
 
 from benchmarks.live.config import LiveConfig
+from benchmarks.live.model import Figure, RunOptions, Series, Target, compute_ratio
 from benchmarks.live.processes import Usage, run_measured
 from benchmarks.live.proxy import count_traffic
-from benchmarks.model import Figure, RunOptions, Series, Target, compute_ratio
-from benchmarks.server import ledger_server
+from benchmarks.live.server import ledger_server
 from tests.support.harness.live_program import LiveProgram
 from tests.support.servers.live_infrahub import HOME, LiveBranch
 from tests.support.servers.live_source import SourceServer, run_source

@@ -1,7 +1,8 @@
-"""The rows of the three sources.
+"""The rows of the sources.
 
-``netbox`` has everything. ``discovery`` adds the MAC addresses of ports, and ``assets`` the serial numbers of devices.
-Those two only update, and spell names in their own way. The mappings are beside this module.
+``netbox`` has the whole network. ``discovery`` adds the MAC addresses of ports, and ``assets`` the serial numbers of
+devices. Those two only update, and spell names in their own way. ``projects`` has 100 tags of its own at every size.
+The mappings are beside this module.
 """
 
 from collections import defaultdict
@@ -12,12 +13,13 @@ from typing import Any
 Row = dict[str, Any]
 
 MAPPINGS = Path(__file__).parent
-SOURCES = ("netbox", "discovery", "assets")
+SOURCES = ("netbox", "discovery", "assets", "projects")
 MAX_SITES = 256
 """Each site has its own second byte in the addresses."""
 OBJECTS_PER_SITE = 1_240
 """With the default shape: 20 devices, 960 ports, 120 addresses, 120 cables, and racks, VLANs and prefixes."""
 
+_PROJECTS = 100
 _TRUNKS, _ADDRESSES, _CABLED, _DESCRIBED, _ENABLED = 4, 6, 12, 24, 40
 """How many of the first ports of a device have each feature."""
 
@@ -47,6 +49,8 @@ class Inventory:
         self._platform = self._add("platforms", name="acme-os", maker=maker)
         for site in range(shape.sites):
             self._add_site(site)
+        for number in range(_PROJECTS):
+            self._add("tags", source="projects", name=f"project-{number:03}", description=f"Project {number}")
 
     def _add(self, endpoint: str, *, source: str = "netbox", **columns: Any) -> Row:
         """Add a row, and return a reference to it."""

@@ -18,7 +18,6 @@ from ledger.core.http_server import get_listener_url, open_listener
 from producers.config_loader import read_yaml_document
 from producers.scaffold.schema import apply_extension
 from scripts.servers.sandbox.app import create_app
-from scripts.servers.sandbox.store.store import SandboxStore
 
 _KEEP_ALIVE_SECONDS = 5
 
@@ -66,14 +65,13 @@ def serve(
     extensions: Sequence[Path] = (),
     is_announced: bool = False,
     further_token: str | None = None,
-    fill: Callable[[SandboxStore], None] | None = None,
     middleware: Callable[[ASGIApp], ASGIApp] | None = None,
     started: Callable[[str], None] = lambda _url: None,
 ) -> None:
     """Serve a sandbox until SIGINT or SIGTERM, calling ``started`` with its URL once it accepts requests.
 
-    ``fill`` can create objects before that, and ``middleware`` wraps the application. With ``is_announced``,
-    ``/api/info`` says that this is the sandbox. A ``further_token`` may write, like ``token``.
+    ``middleware`` wraps the application. With ``is_announced``, ``/api/info`` says that this is the sandbox.
+    A ``further_token`` may write, like ``token``.
 
     Raises:
         ConfigurationError: The schema document is invalid, or the address is not available.
@@ -86,8 +84,6 @@ def serve(
         sandbox.more_info = {"sandbox": True}
     if further_token:
         sandbox.auth.add_writer(further_token)
-    if fill is not None:
-        fill(sandbox.store)
     listener = open_listener(host, port)
     app = sandbox if middleware is None else middleware(sandbox)
     _ForegroundServer(app, lambda: started(get_listener_url(listener))).run(sockets=[listener])

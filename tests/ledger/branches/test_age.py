@@ -1,4 +1,4 @@
-"""Finished runs and ended branches cost everyday queries nothing. ``benchmarks/age.py`` measures whole commands."""
+"""Finished runs and ended branches cost everyday queries nothing."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.__main__ import run_case
 from benchmarks.live.__main__ import build_cases
 from benchmarks.live.config import SYNC, LiveConfig
+from benchmarks.live.runner import run_case
 from benchmarks.live.sizes import SIZES
 from tests.support.servers.live_infrahub import LiveInfrahub
 

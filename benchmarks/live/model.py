@@ -90,7 +90,7 @@ class Case:
     name: str
     description: str
     measure: Callable[[RunOptions], Sequence[Figure]]
-    runner: str = "python -m benchmarks --only "
+    runner: str
     required_options: str = ""
 
     @property
@@ -105,26 +105,14 @@ def compute_ratio(name: str, numerator: Series, denominator: Series, target: Tar
     return Figure(name, Series("ratio", "×", values), target, details=(numerator, denominator))
 
 
-def run_interleaved(rounds: int, variants: Mapping[str, Callable[[], float]]) -> dict[str, tuple[float, ...]]:
-    """Run every variant once per round, reversing the order in alternate rounds to cancel drift."""
-    values: dict[str, list[float]] = {name: [] for name in variants}
-    for number in range(rounds):
-        for name in _order_variants(variants, number):
-            values[name].append(variants[name]())
-    return {name: tuple(samples) for name, samples in values.items()}
-
-
-async def run_interleaved_async(
+async def run_interleaved(
     rounds: int, variants: Mapping[str, Callable[[], Awaitable[float]]]
 ) -> dict[str, tuple[float, ...]]:
-    """Run asynchronous variants like :func:`run_interleaved`."""
+    """Run every variant once per round, reversing the order in alternate rounds to cancel drift."""
     values: dict[str, list[float]] = {name: [] for name in variants}
-    for number in range(rounds):
-        for name in _order_variants(variants, number):
+    turns = list(variants)
+    for _ in range(rounds):
+        for name in turns:
             values[name].append(await variants[name]())
+        turns.reverse()
     return {name: tuple(samples) for name, samples in values.items()}
-
-
-def _order_variants(variants: Mapping[str, object], number: int) -> list[str]:
-    names = list(variants)
-    return names if number % 2 == 0 else names[::-1]

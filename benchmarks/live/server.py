@@ -10,16 +10,11 @@ from ledger.database.embedded import Dsns, EmbeddedPostgres
 
 
 @asynccontextmanager
-async def ledger_server(folder: Path, *, max_connections: int | None = None) -> AsyncIterator[Dsns]:
+async def ledger_server(folder: Path) -> AsyncIterator[Dsns]:
     """Start a server on a new database below ``folder``, and stop it afterwards."""
     server = EmbeddedPostgres((folder / "ledger").absolute())
     dsns = await server.ensure_running()
     try:
-        if max_connections is not None:
-            async with open_connection(dsns.admin) as admin:
-                await admin.execute(f"alter system set max_connections = {max_connections}")
-            await server.stop()
-            await server.ensure_running()
         yield dsns
     finally:
         await server.stop()

@@ -1,9 +1,6 @@
 """Benchmark results as a table and as JSON."""
 
 import json
-import os
-import platform
-import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,8 +10,9 @@ from rich.console import Console
 from rich.table import Table
 from rich.text import Text
 
-from benchmarks.model import Case, Figure, Series
-from benchmarks.noise import Noise
+from benchmarks.live.model import Case, Figure, Series
+from benchmarks.live.noise import Noise
+from benchmarks.machine import describe_machine
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,11 +23,6 @@ class CaseResult:
     figures: Sequence[Figure]
     noise: Noise
     seconds: float
-
-
-def describe_machine() -> str:
-    """Return a one-line description of this machine."""
-    return f"{os.cpu_count()} cores, {_get_cpu()}, {platform.system()} {platform.release()}, Python {_get_version()}"
 
 
 def to_json(results: Sequence[CaseResult]) -> dict[str, Any]:
@@ -129,17 +122,3 @@ def _serialize_series(series: Series) -> dict[str, Any]:
         "max": series.high,
         "rounds": list(series.values),
     }
-
-
-def _get_cpu() -> str:
-    """Return the CPU model, which ``platform`` does not report on Linux."""
-    cpus = Path("/proc/cpuinfo")
-    if cpus.exists():
-        for line in cpus.read_text(encoding="utf-8", errors="replace").splitlines():
-            if line.startswith("model name"):
-                return line.partition(":")[2].strip()
-    return platform.processor() or platform.machine()
-
-
-def _get_version() -> str:
-    return ".".join(map(str, sys.version_info[:3]))
