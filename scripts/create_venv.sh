@@ -26,29 +26,8 @@ choose_python() {
     echo "$newer"
 }
 
-# Succeed if a Python was built with profile-guided optimisation, which pyenv leaves out by default.
-# Debian's program is, but reports the flags of its shared library. So a distribution's Python counts as well.
-is_optimised() {
-    case $("$1" -c 'import sysconfig; print(sysconfig.get_config_var("CONFIG_ARGS"))' 2>/dev/null) in
-    *--enable-optimizations* | *"'--prefix=/usr'"*) return 0 ;;
-    *) return 1 ;;
-    esac
-}
-
-# Print the first optimised Python on PATH that has the same version as $1, if there is one.
-find_optimised() {
-    local candidate version
-    version=$(read_version "$1")
-    while read -r candidate; do
-        if is_optimised "$candidate" && [ "$(read_version "$candidate")" = "$version" ]; then
-            echo "$candidate"
-            return
-        fi
-    done < <(type -aP "$1" "python3.$version")
-}
-
 create_environment() {
-    local python optimised
+    local python
     python=$(choose_python "$@")
     if [ -z "$python" ]; then
         echo "No Python 3.$PINNED or later with venv was found${PYTHON:+ at $PYTHON}." >&2
@@ -57,13 +36,6 @@ create_environment() {
         exit 1
     fi
     rm -rf "$venv"
-    if [ -z "${PYTHON:-}" ]; then
-        optimised=$(find_optimised "$python")
-        if [ -n "$optimised" ] && "$optimised" -m venv "$venv" >/dev/null 2>&1; then
-            return
-        fi
-        rm -f "$venv"/bin/python* # venv would keep the links of a failed attempt.
-    fi
     "$python" -m venv "$venv"
 }
 

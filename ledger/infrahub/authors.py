@@ -13,6 +13,7 @@ tasks also update that metadata.
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import UTC, datetime
+from itertools import batched
 from typing import Any, NamedTuple
 
 import structlog
@@ -20,7 +21,7 @@ import structlog
 from ledger.core.schema import DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.nodes import READ_BATCH_SIZE, iter_batches
+from ledger.infrahub.nodes import READ_BATCH_SIZE
 from ledger.infrahub.queries import get_edges
 from ledger.plan.coverage import EditAuthor
 from ledger.plan.describe import escape_name
@@ -54,7 +55,7 @@ async def fetch_authors(gateway: InfrahubGateway, schema: DestinationSchema, edi
     authors: Authors = {}
     for (kind, name), group in groups.items():
         try:
-            for batch in iter_batches(group, READ_BATCH_SIZE):
+            for batch in batched(group, READ_BATCH_SIZE, strict=False):
                 authors |= await _fetch_batch(gateway, schema.kinds[kind], name, batch)
         except DestinationReadError as error:
             _log.warning("manual edits are shown without their authors", error=str(error))

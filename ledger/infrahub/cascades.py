@@ -22,6 +22,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cache
+from itertools import batched
 from typing import Any, NamedTuple
 
 from ledger.core.labelled_passwords import list_passwords
@@ -35,7 +36,6 @@ from ledger.infrahub.nodes import (
     PeerPointer,
     get_pointers,
     is_unset,
-    iter_batches,
 )
 from ledger.plan.derived import GENERATOR_INSTANCE, OBJECT_FIELD, find_derived
 from ledger.plan.describe import format_object, list_nested_secrets, looks_secret
@@ -305,7 +305,7 @@ async def _find_set_passwords(
     for kind, ids in _group_by_kind(nodes).items():
         passwords = sorted(name for name, attribute in schema.kinds[kind].attributes.items() if attribute.is_secret)
         for name in passwords:
-            for batch in iter_batches(ids, READ_BATCH_SIZE):
+            for batch in batched(ids, READ_BATCH_SIZE, strict=False):
                 for node in await reader.find(kind, FieldSelection(), {"id": batch, name: []}):
                     names[node.id].append(name)
     return names
@@ -319,7 +319,7 @@ async def _read_one_way_links(reader: NodeReader, graph: DeleteGraph, ids_by_kin
         if not counts[kind]:
             continue
         selection = FieldSelection(one=[end.name]) if end.cardinality == "one" else FieldSelection(many=[end.name])
-        for batch in iter_batches(targets, READ_BATCH_SIZE):
+        for batch in batched(targets, READ_BATCH_SIZE, strict=False):
             for node in await reader.find(kind, selection, {end.name: batch}):
                 for peer in get_pointers(node, end.name):
                     graph.add_link(Link(PeerPointer(kind, node.id), end.name, peer))

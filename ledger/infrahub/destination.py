@@ -20,6 +20,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from dataclasses import dataclass
 from datetime import datetime
+from itertools import batched
 from typing import Any, Protocol
 
 import structlog
@@ -37,7 +38,7 @@ from ledger.infrahub.errors import (
 )
 from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.mutations import Mutation, Peers
-from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, NodeReader, iter_batches
+from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, NodeReader
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify, suggest_next_action
@@ -239,7 +240,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             return []
         instances = []
         try:
-            for batch in iter_batches([item.id for item in omit_derived(cascade)], READ_BATCH_SIZE):
+            for batch in batched([item.id for item in omit_derived(cascade)], READ_BATCH_SIZE, strict=False):
                 instances += await self._reader.find(GENERATOR_INSTANCE, FieldSelection(), {OBJECT_FIELD: batch})
         except DestinationReadError as error:
             raise self._build_unsent_error(operation, error) from None

@@ -14,6 +14,7 @@ objects' own, and records their origin only in part:
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import batched
 from typing import Any, NamedTuple
 
 import structlog
@@ -21,7 +22,7 @@ import structlog
 from ledger.core.schema import POOL_SUFFIX, PROFILE_PREFIX, TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema, Kind
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeLookup, NodeReader, ObservedObject, iter_batches
+from ledger.infrahub.nodes import READ_BATCH_SIZE, NodeLookup, NodeReader, ObservedObject
 from ledger.infrahub.queries import get_edges, get_id, is_link_from_profile
 
 _log = structlog.get_logger(__name__)
@@ -89,7 +90,7 @@ async def _fetch_kind(
 ) -> dict[str, ObjectMetadata]:
     metadata: dict[str, ObjectMetadata] = {}
     template_ids: dict[str, set[str]] = {}
-    for batch in iter_batches(items, READ_BATCH_SIZE):
+    for batch in batched(items, READ_BATCH_SIZE, strict=False):
         query = _MetadataQuery(schema, kind, {name for item in batch for name in item.names})
         variables = {"ids": [item.node_id for item in batch]}
         async with gateway.fetch(query.text, variables, f"the {kind} objects") as data:

@@ -6,10 +6,10 @@ are compared. Two sources can therefore identify the same peer by different fiel
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import islice
+from itertools import batched
 from typing import Any, Protocol
 
 from ledger.core.schema import DestinationSchema, Kind
@@ -110,13 +110,6 @@ _EncodedKey = tuple[str, ...]
 """The values of a key in a form that is equal for a plan and a node: one text per field."""
 
 
-def iter_batches[Item](items: Iterable[Item], size: int) -> Iterator[list[Item]]:
-    """Yield consecutive lists of at most ``size`` items."""
-    iterator = iter(items)
-    while batch := list(islice(iterator, size)):
-        yield batch
-
-
 def list_peers(value: Any) -> list[Any]:
     """Return the value of a relationship of either cardinality as a list."""
     if value is None:
@@ -191,7 +184,7 @@ class NodeLookup:
             groups[kind, peer_lists].append(node_id)
         nodes: dict[str, ObservedObject] = {}
         for (kind, _), ids in groups.items():
-            for batch in iter_batches(ids, READ_BATCH_SIZE):
+            for batch in batched(ids, READ_BATCH_SIZE, strict=False):
                 selection = self._select(kind, {name for node_id in batch for name in fields[kind, node_id]})
                 nodes |= {node.id: node for node in await self._reader.find(kind, selection, {"id": batch})}
         return nodes
@@ -282,7 +275,7 @@ class NodeLookup:
         """Read the nodes that may have one of the keys, and return their ids by the key that they do have."""
         selection = self._select(kind.kind, names)
         candidates: dict[_EncodedKey, set[str]] = defaultdict(set)
-        for batch in iter_batches(keys, READ_BATCH_SIZE):
+        for batch in batched(keys, READ_BATCH_SIZE, strict=False):
             for node in await self._reader.find(kind.kind, selection, self._build_filters(kind, names, batch)):
                 if self._keeps_key(node.id, names):
                     encoded = tuple(self._encode_current(node, name) for name in names)

@@ -20,6 +20,7 @@ Some changes do not produce a new update time, and need special handling:
 import heapq
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import batched
 from typing import Self
 
 from pydantic import BaseModel
@@ -29,7 +30,6 @@ from ledger.infrahub import queries
 from ledger.infrahub.branches import MAX_LISTED_BRANCHES, Branch, BranchClient
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
 from ledger.infrahub.gateway import InfrahubGateway
-from ledger.infrahub.nodes import iter_batches
 
 _NEWEST = 10
 """The number of update times per kind. One is too few: a slow write can become visible after a later one."""
@@ -103,7 +103,7 @@ class Watch:
             self.revision = None
             return
         try:
-            for batch in iter_batches(kinds, _KINDS_PER_REQUEST):
+            for batch in batched(kinds, _KINDS_PER_REQUEST, strict=False):
                 await self._read(gateway, batch, self.revision)
         except DestinationUnavailableError:
             raise

@@ -6,7 +6,7 @@ infrahub-sync writes. Columns that infrahub-sync defines but does not fill are l
 
 import io
 from collections.abc import Mapping
-from itertools import islice
+from itertools import batched
 from pathlib import Path
 from typing import Any
 
@@ -49,7 +49,7 @@ def write_plan_table(run_dir: Path) -> None:
     path = run_dir / PLAN_TABLE
     with DurableFile(path) as durable, translate_write_errors(path):
         with pq.ParquetWriter(durable.file, PLAN_COLUMNS, compression="zstd") as writer:
-            while batch := list(islice(rows, _ROWS_PER_GROUP)):
+            for batch in batched(rows, _ROWS_PER_GROUP, strict=False):
                 writer.write_table(pa.Table.from_pylist(batch, schema=PLAN_COLUMNS))
         durable.commit()
 

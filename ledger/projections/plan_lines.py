@@ -9,7 +9,7 @@ the database. This module skips such a line, and the ``verify`` command reports 
 import asyncio
 import json
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from itertools import islice
+from itertools import batched
 from typing import Any
 
 from pydantic import BaseModel, Field
@@ -61,11 +61,9 @@ def iter_observed_updates(tx: Transaction, checksum: str) -> AsyncIterator[list[
     return _parse_batches(lines, ObservedUpdate.model_validate_json)
 
 
-def split_batches[T](items: Iterable[T]) -> Iterator[list[T]]:
-    """Yield lists of up to :data:`BATCH_SIZE` items."""
-    remaining = iter(items)
-    while batch := list(islice(remaining, BATCH_SIZE)):
-        yield batch
+def split_batches[T](items: Iterable[T]) -> Iterator[tuple[T, ...]]:
+    """Return the items in batches of the size that all projections use."""
+    return batched(items, BATCH_SIZE, strict=False)
 
 
 async def _parse_batches[T](lines: AsyncIterator[bytes], parse: Callable[[bytes], T]) -> AsyncIterator[list[T]]:

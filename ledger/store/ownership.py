@@ -7,7 +7,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from functools import cached_property
-from itertools import groupby
+from itertools import batched, groupby
 from typing import Any, NamedTuple
 
 from ledger.core.binding import DestinationBinding
@@ -15,7 +15,6 @@ from ledger.core.errors import UnavailableError
 from ledger.database.connections import Session, build_record
 from ledger.events.bodies.destination import SchemaRecorded
 from ledger.events.bodies.policy import Precedence
-from ledger.infrahub.nodes import iter_batches
 from ledger.lifecycle.transfers import RecordedTransfer, TransferHistory
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.choices import ChoiceVerdict
@@ -215,7 +214,7 @@ class OwnershipQueries:
         self, binding_ids: Sequence[int], sources: Sequence[str], names: Sequence[RowName]
     ) -> list[FormerValue]:
         values = []
-        for batch in iter_batches(names, _NAMES_PER_QUERY):
+        for batch in batched(names, _NAMES_PER_QUERY, strict=False):
             rows = await self._session.fetch_all("former_values", binding_ids, sources, json.dumps(batch))
             for node_id, former_id, kind, field, claim in rows:
                 values.append(FormerValue(node_id, former_id, kind, field, Claim.model_validate_json(claim)))
@@ -228,7 +227,7 @@ class OwnershipQueries:
         if not plans:
             return []
         former_nodes = []
-        for batch in iter_batches([name for name in names if name.members], _NAMES_PER_QUERY):
+        for batch in batched([name for name in names if name.members], _NAMES_PER_QUERY, strict=False):
             rows = await self._session.fetch_all("former_nodes", binding_ids, sources, json.dumps(batch))
             former_nodes += [FormerNode(*row) for row in rows]
         search = PlanSearch(names, former_nodes)

@@ -31,14 +31,12 @@ class Machine:
         program.write_text(f"#!/bin/sh\n{script}\n")
         program.chmod(0o755)
 
-    def add_python(self, name: str, minor: int, build_flags: str = "", *, venv_status: int = 0) -> None:
-        """Add a Python that creates environments, and answers questions about its version and its build."""
+    def add_python(self, name: str, minor: int) -> None:
+        """Add a Python that creates environments, and reports its version."""
         script = f"""
             case "$*" in
-            "-m venv "*) mkdir -p "$3/bin" && cp -n "$0" "$3/bin/python"; exit {venv_status} ;;
+            "-m venv "*) mkdir -p "$3/bin" && cp -n "$0" "$3/bin/python" ;;
             *version*) echo {minor} ;;
-            *CONFIG_ARGS*) echo "{build_flags}" ;;
-            --name) echo {name} ;;
             esac
         """
         self.add(name, script)
@@ -72,28 +70,6 @@ def test_declared_python_is_preferred(machine: Machine, pythons: dict[str, int],
 
     assert (result.stdout, result.stderr) == (f"{chosen}\n", "")
     assert not (machine.folder / ".venv/pip.conf").exists()
-
-
-@pytest.mark.parametrize(
-    ("minor", "build_flags", "venv_status", "variables", "chosen"),
-    [
-        pytest.param(14, "'--enable-optimizations'", 0, "", "python3.14", id="optimised"),
-        pytest.param(14, "'--prefix=/usr'", 0, "", "python3.14", id="of the distribution"),
-        pytest.param(14, "'--prefix=/usr/local'", 0, "", "python3", id="not optimised"),
-        pytest.param(15, "'--enable-optimizations'", 0, "", "python3", id="another version"),
-        pytest.param(14, "'--enable-optimizations'", 1, "", "python3", id="venv fails"),
-        pytest.param(14, "'--enable-optimizations'", 0, "PYTHON=python3", "python3", id="another is named"),
-    ],
-)
-def test_optimised_build_of_the_same_version_is_preferred(
-    machine: Machine, minor: int, build_flags: str, venv_status: int, variables: str, chosen: str
-) -> None:
-    machine.add_python("python3", 14)
-    machine.add_python(f"python3.{minor}", minor, build_flags, venv_status=venv_status)
-
-    result = machine.run(f"{variables} bash scripts/create_venv.sh .venv && .venv/bin/python --name")
-
-    assert (result.stdout, result.stderr) == (f"{chosen}\n", "")
 
 
 @pytest.mark.parametrize("name", ["python3", "python3.15"])

@@ -10,7 +10,7 @@ different fields, and the ledger does not know about manual renames and deletes.
 import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from itertools import groupby
+from itertools import batched, groupby
 from typing import Any, NamedTuple
 
 from consumers.writer.history import RunHistory
@@ -22,7 +22,6 @@ from ledger.infrahub.nodes import (
     NodeReader,
     PeerPointer,
     get_pointers,
-    iter_batches,
     list_peers,
 )
 from ledger.plan.canonical import Identity, object_key
@@ -97,7 +96,7 @@ class PlanEffects:
         """
         writes = [operation for operation in operations if operation.action != "delete"]
         for _, tier in groupby(writes, key=lambda operation: operation.tier):
-            for batch in iter_batches(tier, READ_BATCH_SIZE):
+            for batch in batched(tier, READ_BATCH_SIZE, strict=False):
                 lookup = NodeLookup(reader, self._schema, self._get_known_node, removed=self.removed)
                 await self._match_creates(batch, lookup)
                 await self._add_links(batch, lookup)

@@ -4,6 +4,7 @@ import dataclasses
 from collections import defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass, replace
+from itertools import batched
 from typing import Any
 
 from ledger.core.schema import DestinationSchema, Kind
@@ -11,7 +12,6 @@ from ledger.database.log import BindingRow
 from ledger.infrahub.nodes import (
     NodeLookup,
     is_readable,
-    iter_batches,
 )
 from ledger.ownership.baseline import Baseline
 from ledger.ownership.retired_documents import collect_retired_values, omit_retired_values
@@ -71,7 +71,7 @@ async def read_objects(ledger: Ledger, binding_id: int, schema: DestinationSchem
     base = await ledger.ownership.read_base(binding_id, ownership.position)
     mapped_fields = await _read_mapped_fields(ledger, binding_id, ownership.drift_policies.keys(), renames)
     objects = {}
-    for node_ids in iter_batches(ownership.objects, BATCH_SIZE):
+    for node_ids in batched(ownership.objects, BATCH_SIZE, strict=False):
         last_writes = _select_last_writes(await ledger.history.list_latest_writes(binding_id, node_ids), renames)
         nodes = {}
         for node in await ledger.history.list_nodes([binding_id], node_ids):
@@ -160,7 +160,7 @@ async def forget_deleted_orphans(
     """
     orphans = [item for item in objects.values() if item.orphan_of and schema.node(item.kind)]
     deleted_ids = {item.id for item in orphans}
-    for batch in iter_batches(orphans, BATCH_SIZE):
+    for batch in batched(orphans, BATCH_SIZE, strict=False):
         existing = await lookup.read((item.kind, item.id, ()) for item in batch)
         deleted_ids.difference_update(existing)
 

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
+from itertools import batched
 from typing import Any, Literal
 
 from ledger.audit.drift.baselines import (
@@ -34,7 +35,6 @@ from ledger.infrahub.nodes import (
     NodeLookup,
     ObservedObject,
     PeerPointer,
-    iter_batches,
 )
 from ledger.infrahub.reader import InfrahubReader
 from ledger.lifecycle.held_changes import HeldChange
@@ -68,7 +68,7 @@ async def compare_with_baselines(
     comparison = _Comparison(reader, schema, lookup, links, kept)
 
     found: list[DriftView] = []
-    for batch in iter_batches(_select_objects(objects.values(), schema, kind), BATCH_SIZE):
+    for batch in batched(_select_objects(objects.values(), schema, kind), BATCH_SIZE, strict=False):
         found += await comparison.compare(batch)
     if kind is None:
         found += _list_unknown_kinds(objects.values(), schema)
@@ -85,7 +85,7 @@ async def _list_unconfirmed(
     edited = {(item.node_id, item.field) for item in drifted}
     node_ids = [node_id for node_id in await ledger.ownership.list_unconfirmed_node_ids(row.id) if node_id in selected]
     found = []
-    for batch in iter_batches(node_ids, BATCH_SIZE):
+    for batch in batched(node_ids, BATCH_SIZE, strict=False):
         objects = dict((await ledger.ownership.read(row.id, batch)).objects)
         nodes = await read_claimed_nodes(ledger, row.id, objects)
         for node_id, values in (await describe_unconfirmed(ledger, row.id, objects, nodes, END_OF_LOG)).items():

@@ -4,6 +4,7 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Set
 from dataclasses import dataclass
+from itertools import batched
 from typing import Any, NamedTuple
 
 from ledger.audit.drift.baselines import BATCH_SIZE, KnownObject
@@ -13,7 +14,6 @@ from ledger.infrahub.nodes import (
     ObservedObject,
     PeerPointer,
     get_pointers,
-    iter_batches,
     list_peers,
 )
 from ledger.plan.derived import is_query_membership
@@ -138,7 +138,7 @@ async def excuse_removed_links(
     If a cable moves away from a port whose delete waits, the claim on that port waits too, and still names the cable.
     """
     omitted = await asyncio.to_thread(_find_omitted_peers, objects, links)
-    for ends in iter_batches(omitted, BATCH_SIZE):
+    for ends in batched(omitted, BATCH_SIZE, strict=False):
         for write in await ledger.history.list_link_writes(binding_id, ends):
             end = End(write.node_id, write.field)
             for peer in omitted[end]:

@@ -9,7 +9,7 @@ overwritten it, if a person has chosen to keep it, or if a sync later found the 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from datetime import datetime
-from itertools import chain
+from itertools import batched, chain
 from typing import Any, Literal, Self
 
 from pydantic import Field, computed_field
@@ -386,8 +386,7 @@ async def list_histories(
     selection = notes_of or await _select_positions(ledger, binding_id, range(END_OF_LOG))
     notes = await read_notes(ledger, selection, nodes)
     histories = []
-    for start in range(0, len(nodes), _NODES_PER_QUERY):
-        batch = nodes[start : start + _NODES_PER_QUERY]
+    for batch in batched(nodes, _NODES_PER_QUERY, strict=False):
         keys = [node.key for node in batch]
         for key, position in await ledger.history.list_positions_of_nodes(binding_id, keys):
             positions[key].add(position)

@@ -9,7 +9,7 @@ such as a device's ``site`` or the site's ``devices``. The state includes the wr
 from collections import defaultdict
 from collections.abc import AsyncIterator, Collection, Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain, islice
+from itertools import batched, chain
 from typing import Any, Self
 
 from ledger.audit.history.field_names import FieldNames, read_field_names
@@ -108,8 +108,7 @@ class WrittenStateReader:
         node_ids = set(await self.ledger.history.list_written_node_ids(self.binding_id, after, until))
         node_ids.update(await self.ledger.ownership.list_changed_node_ids(self.binding_id, after, until))
         node_ids.update(outcome.resolved_node_id for outcome in outcomes if outcome.resolved_node_id)
-        remaining = iter(sorted(node_ids))
-        while batch := list(islice(remaining, _NODES_PER_QUERY)):
+        for batch in batched(sorted(node_ids), _NODES_PER_QUERY, strict=False):
             nodes = await self.ledger.history.list_nodes([self.binding_id], batch)
             yield [node for node in nodes if kind in (None, node.kind)]
 

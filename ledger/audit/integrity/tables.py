@@ -5,7 +5,7 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator
-from itertools import islice, zip_longest
+from itertools import batched, zip_longest
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -129,7 +129,7 @@ def write_table(folder: Path, table: Table) -> None:
     """Write the file of a table."""
     schema = pa.schema(table.columns)
     with pq.ParquetWriter(folder / table.file, schema, compression="zstd") as writer:
-        while batch := list(islice(table.rows, _ROW_GROUP_SIZE)):
+        for batch in batched(table.rows, _ROW_GROUP_SIZE, strict=False):
             writer.write_table(pa.Table.from_pylist(batch, schema=schema))
 
 

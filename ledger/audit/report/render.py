@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime
 from functools import partial
-from itertools import groupby
+from itertools import batched, groupby
 from typing import Any, NamedTuple
 
 from jinja2 import Environment, PackageLoader, StrictUndefined
@@ -375,8 +375,8 @@ async def _add_runs(ledger: Ledger, selection: Selection, summary: Summary) -> N
     candidates = sorted(summary.runs.union(started))
     selects_all_objects = selection.kind is None and selection.node_keys is None
     merged_runs = await MergedRunCheck.load(ledger, selection)
-    for start in range(0, len(candidates), _RUNS_PER_QUERY):
-        runs = await load_runs(ledger, candidates[start : start + _RUNS_PER_QUERY])
+    for batch in batched(candidates, _RUNS_PER_QUERY, strict=False):
+        runs = await load_runs(ledger, batch)
         starts = await read_starts(ledger, runs.keys())
         for logged, run in runs.items():
             resumptions = list_resumptions(starts[logged])

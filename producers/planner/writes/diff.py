@@ -15,6 +15,7 @@ the site's devices.
 
 from collections.abc import Container, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
+from itertools import batched
 from typing import Any, NamedTuple
 
 from diffsync import Adapter, DiffSyncModel
@@ -294,12 +295,13 @@ class _Side(Adapter):
 
 def _compare(context: PlanningContext, desired: _EncodedObjects, observed: _EncodedObjects) -> Iterator[DiffElement]:
     ids = list({**desired, **observed})
-    for start in range(0, len(ids), _BATCH_SIZE):
-        batch = ids[start : start + _BATCH_SIZE]
+    compared = 0
+    for batch in batched(ids, _BATCH_SIZE, strict=False):
         source = _build_side("source", desired, batch)
         destination = _build_side("destination", observed, batch)
         yield from source.diff_to(destination, flags=context.sync.flags).get_children()
-        context.progress("comparing", start + len(batch), len(ids))
+        compared += len(batch)
+        context.progress("comparing", compared, len(ids))
 
 
 def _build_side(name: str, objects: _EncodedObjects, batch: Sequence[ObjectId]) -> _Side:

@@ -3,6 +3,7 @@
 from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from ipaddress import IPv4Interface, IPv4Network, IPv6Interface, IPv6Network
+from itertools import batched
 from typing import Any
 
 from infrahub_sdk import Config, InfrahubClient
@@ -69,8 +70,8 @@ class BranchContent:
         """Fetch the peer counts and human-friendly ids that the SDK does not expose."""
         fields = " ".join(f"{name} {{ count }}" for name in relationships)
         query = f"query($ids: [ID]) {{ {kind}(ids: $ids) {{ edges {{ node {{ id hfid {fields} }} }} }} }}"
-        for start in range(0, len(ids), _PAGE_SIZE):
-            for edge in branch.query(query, {"ids": list(ids[start : start + _PAGE_SIZE])})[kind]["edges"]:
+        for batch in batched(ids, _PAGE_SIZE, strict=False):
+            for edge in branch.query(query, {"ids": batch})[kind]["edges"]:
                 node = edge["node"]
                 self.hfids[node["id"]] = node["hfid"]
                 self.edges |= {(node["id"], name): node[name]["count"] for name in relationships}

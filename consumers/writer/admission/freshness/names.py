@@ -6,12 +6,13 @@ device ``lab-1`` while using the id of ``core-1``. A request for approval theref
 
 import asyncio
 from collections.abc import Sequence
+from itertools import batched
 from typing import Any, NamedTuple
 
 from consumers.writer.admission.freshness.observations import Observations
 from consumers.writer.history import RunHistory
 from ledger.core.schema import DestinationSchema
-from ledger.infrahub.nodes import NodeLookup, NodeReader, ObservedObject, is_readable, iter_batches
+from ledger.infrahub.nodes import NodeLookup, NodeReader, ObservedObject, is_readable
 from ledger.plan.canonical import Identity
 from ledger.plan.describe import SecretFields, format_object
 from ledger.plan.model import PlannedOperation
@@ -41,7 +42,7 @@ async def find_misnamed(
     after_plan = observations.create_lookup(reader, schema, history)
     secrets = SecretFields(schema)
     misnamed: list[str] = []
-    for chunk in iter_batches(artifact.operations, _CHUNK_SIZE):
+    for chunk in batched(artifact.operations, _CHUNK_SIZE, strict=False):
         parts = await _read_unchanged_parts(after_plan, schema, observations, chunk)
         suspects = await _find_mismatches(after_plan, parts)
         # ``after_plan`` knows the peers that the plan renames, but not those that it deletes. A plain lookup does.

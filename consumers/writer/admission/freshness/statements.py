@@ -17,6 +17,7 @@ import json
 from collections import defaultdict
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from itertools import batched
 from typing import Any, NamedTuple
 
 import structlog
@@ -24,7 +25,7 @@ import structlog
 from ledger.events.bodies.operations import CheckedWrite
 from ledger.events.envelope import MAX_BODY_BYTES
 from ledger.infrahub.errors import DestinationReadError, DestinationUnavailableError
-from ledger.infrahub.nodes import NodeLookup, ObservedObject, PeerPointer, get_pointers, iter_batches, list_peers
+from ledger.infrahub.nodes import NodeLookup, ObservedObject, PeerPointer, get_pointers, list_peers
 from ledger.plan.canonical import Identity, canonical_identity, canonical_json_bytes
 from ledger.plan.describe import is_reference, is_same_name
 from ledger.plan.errors import UnserializablePayloadValueError
@@ -70,7 +71,7 @@ class StatementCheck:
             DestinationUnavailableError: A later attempt may succeed.
         """
         statements = await asyncio.to_thread(_list_statements, artifact, operations)
-        for chunk in iter_batches(statements, _CHUNK_SIZE):
+        for chunk in batched(statements, _CHUNK_SIZE, strict=False):
             try:
                 await self._check_names(lookup, read_names, chunk)
                 await self._check_values(lookup, read_names, chunk)

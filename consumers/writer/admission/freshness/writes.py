@@ -11,6 +11,7 @@ field that the create writes must be empty or already have the desired value.
 
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
+from itertools import batched
 from typing import Any, NamedTuple
 
 from consumers.writer.admission.freshness.findings import report_missing, report_stale
@@ -26,7 +27,6 @@ from ledger.infrahub.nodes import (
     get_pointers,
     is_readable,
     is_unset,
-    iter_batches,
 )
 from ledger.plan.describe import SecretFields, format_object, format_values
 from ledger.plan.keys import get_candidate_keys
@@ -126,7 +126,7 @@ class WriteCheck:
         lookup = self._observations.create_lookup(self._reader, self._schema, self._history)
         findings: list[Finding] = []
         to_check = [operation for operation in operations if _needs_check(operation, skip_creates_of)]
-        for chunk in iter_batches(to_check, _CHUNK_SIZE):
+        for chunk in batched(to_check, _CHUNK_SIZE, strict=False):
             writes = await self._list_writes(lookup, chunk)
             for write in writes:
                 if self._is_in_doubt(write.operation):  # Its side effects may explain changed fields below.

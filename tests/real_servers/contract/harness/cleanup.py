@@ -1,8 +1,8 @@
 """Tracking and removal of the objects and branches that contract cases create."""
 
-import itertools
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass, field
+from itertools import batched
 from typing import Any
 
 import httpx
@@ -57,7 +57,7 @@ class CreatedResources:
 
         Only probe kinds are included, so that unrelated data can never be deleted.
         """
-        for batch in _split_batches(reversed(self.ids)):
+        for batch in batched(reversed(self.ids), _BATCH_SIZE, strict=False):
             edges = _execute(http, _FIND_NODES, {"ids": batch})["CoreNode"]["edges"]
             kinds = {edge["node"]["id"]: edge["node"]["__typename"] for edge in edges}
             kinds = {node_id: kind for node_id, kind in kinds.items() if kind.startswith(_PROBE_NAMESPACE)}
@@ -69,12 +69,6 @@ def _payloads(response: Any) -> Iterator[dict[str, Any]]:
     for payload in data.values() if isinstance(data, dict) else ():
         if isinstance(payload, dict):
             yield payload
-
-
-def _split_batches(ids: Iterable[str]) -> Iterator[list[str]]:
-    iterator = iter(ids)
-    while batch := list(itertools.islice(iterator, _BATCH_SIZE)):
-        yield batch
 
 
 def _execute(http: httpx.Client, text: str, variables: dict[str, Any]) -> Any:
