@@ -8,7 +8,7 @@ import pytest
 from ledger.app.context import Context
 from ledger.app.producer_backend.client import ApiClient
 from ledger.app.producer_backend.messages import PackedPlan
-from ledger.app.producer_backend.versions import VERSION
+from ledger.app.producer_backend.versions import VERSION, VERSION_HEADER
 from ledger.app.settings import Settings
 from ledger.core.connection import Route
 from ledger.core.errors import ApplyLedgerError, ConfigurationError
@@ -31,6 +31,50 @@ async def test_server_that_sends_no_version_is_not_trusted(monkeypatch: pytest.M
     for request in (client.get("bindings", list[object], run="r"), client.call("producer/state", object)):
         with pytest.raises(ConfigurationError, match=f"APPLY_LEDGER_SERVER is the URL of apply-ledger {VERSION}"):
             await request
+
+
+@pytest.mark.parametrize(("own", "server"), [("1.2.0", "1.2.13"), ("1.2.3", "1.2.0"), ("1.0.0rc5", "1.0.0rc5")])
+async def test_server_that_differs_at_most_in_the_patch_number_is_used(monkeypatch, own, server):
+    monkeypatch.setattr("ledger.app.producer_backend.client.VERSION", own)
+    client = connect(monkeypatch, httpx.Response(200, json=[1], headers={VERSION_HEADER: server}))
+    assert await client.get("runs", list[int]) == [1]
+
+
+@pytest.mark.parametrize(
+    ("own", "server"),
+    [
+        ("1.0.0rc5", "1.0.0rc4"),
+        ("1.0.0rc5", "1.0.1rc5"),
+        ("1.0.0rc5", "1.0.0"),
+        ("1.0.0", "1.0.0rc5"),
+        ("1.2.0", "1.3.0"),
+        ("1.2.0", "2.2.0"),
+        ("1.2.0", "unknown"),
+    ],
+)
+async def test_server_of_another_version_is_refused(monkeypatch, own, server):
+    monkeypatch.setattr("ledger.app.producer_backend.client.VERSION", own)
+    client = connect(monkeypatch, httpx.Response(200, json=[1], headers={VERSION_HEADER: server}))
+    with pytest.raises(ConfigurationError, match=f"apply-ledger {own}, .* server's version {server}.*Install"):
+        await client.get("runs", list[int])
+
+
+async def test_server_that_compares_only_two_numbers_carries_out_no_command(monkeypatch):
+    carried_out = []
+
+    def answer_as_rc4(request):
+        is_accepted = request.headers[VERSION_HEADER].split(".")[:2] == ["1", "0"]
+        if is_accepted:
+            carried_out.append(request.url.path)
+        return httpx.Response(200 if is_accepted else 400, json={}, headers={VERSION_HEADER: "1.0.0rc4"})
+
+    monkeypatch.setattr("ledger.app.producer_backend.client.VERSION", "1.0.0rc5")
+    monkeypatch.setattr(Route, "build_client_options", lambda *_: {"transport": httpx.MockTransport(answer_as_rc4)})
+    client = ApiClient(Context(Settings(server="https://ledger.example.com")))
+
+    with pytest.raises(ConfigurationError, match=r"apply-ledger 1\.0\.0rc5, .* server's version 1\.0\.0rc4"):
+        await client.post("freeze", object)
+    assert carried_out == []
 
 
 async def test_fault_of_the_server_is_left_to_its_administrator(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,7 +12,7 @@ from pydantic import SecretStr
 
 from ledger import Application, Settings
 from ledger.app.producer_backend.client import ApiClient
-from ledger.app.producer_backend.versions import VERSION
+from ledger.app.producer_backend.versions import VERSION, VERSION_HEADER
 from ledger.app.tokens import Role
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.interfaces.remote.service import Service
@@ -335,6 +335,15 @@ def test_client_of_another_version_is_told_both_versions(
     headers = {"Authorization": f"Bearer {service.tokens[Role.OPERATOR]}"}
     reply = httpx.post(f"{service.url}/api/v1/producer/state", json={}, headers=headers, trust_env=False)
     assert f"unknown version, which is not compatible with the server's version {VERSION}" in reply.json()["message"]
+
+
+def test_server_carries_out_no_command_of_another_candidate(service):
+    headers = {"Authorization": f"Bearer {service.tokens[Role.OPERATOR]}"}
+    with httpx.Client(base_url=f"{service.url}/api/v1", headers=headers, trust_env=False) as http:
+        reply = http.post("freeze", json={"reason": "CHG-1"}, headers={VERSION_HEADER: "1.0.0rc3"})
+        freezes = http.get("freezes").json()
+    assert f"1.0.0rc3, which is not compatible with the server's version {VERSION}" in reply.json()["message"]
+    assert freezes == []
 
 
 @pytest.mark.parametrize("command", ["sync", "commit"])
