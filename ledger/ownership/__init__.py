@@ -11,5 +11,6 @@ Start with ``rules``, which has a worked example and defines the terms. It build
 - ``unconfirmed`` reports the values that no source supplies any more.
 - ``precedence`` validates and expands the setting that ranks the sources.
 - ``field_history`` and ``link_ends`` track the renames and relationships in Infrahub's schema.
+- ``partial`` loads only the ownership that a plan can use.
 - ``former_values`` detects an outdated row, such as a row that gives a new switch the old switch's serial number.
 """

@@ -26,3 +26,8 @@ def get_node_target(node_id: NodeId) -> TargetId:
 def get_create_target(create_id: OperationId) -> TargetId:
     """Return the target of the change that creates an object. For other operations, see ``PlannedOperation.target``."""
     return TargetId(create_id)
+
+
+def is_new_object(object_id: str) -> bool:
+    """Return whether a text stands for an object without a node id: as a create's target, or by kind and identity."""
+    return object_id.startswith("op_") or object_id.endswith("}")

@@ -170,6 +170,57 @@ class OwnershipQueries:
         policies = await self.read_drift_policies(binding_id) if node_ids is None else {}
         return Ownership(objects, precedence, position, field_history, objects.inherited, policies)
 
+    async def read_own(self, binding_id: int, source: str) -> Ownership:
+        """Return the ownership with which a source's plan starts. ``ledger.ownership.partial`` describes the steps.
+
+        A branch has all objects at once, because its plan must know which inherited nodes it lacks.
+        """
+        if await self._catch_up_with_base(binding_id) is not None:
+            return await self.read(binding_id)
+        position = await self._projections.get_position(binding_id)
+        own = await self._read_by_source(binding_id, source, position, is_own=True)
+        first_other = await self._read_by_source(binding_id, source, position, is_own=False, limit=1)
+        return Ownership(
+            own,
+            await read_precedence(self._session, binding_id),
+            position,
+            await self.read_field_history(binding_id, position),
+            drift_policies=await self.read_drift_policies(binding_id),
+            lacks_others=bool(first_other),
+        )
+
+    async def read_others(
+        self, binding_id: int, source: str, position: int, node_ids: Collection[str] | None
+    ) -> StoredOwnership:
+        """Return what :meth:`read_own` has left out at a position: everything, or what concerns some nodes."""
+        await self.wait_until_current(binding_id)  # A rebuild may have begun since.
+        return await self._read_by_source(binding_id, source, position, is_own=False, node_ids=node_ids)
+
+    async def _read_by_source(
+        self,
+        binding_id: int,
+        source: str,
+        position: int,
+        *,
+        is_own: bool,
+        node_ids: Collection[str] | None = None,
+        limit: int | None = None,
+    ) -> StoredOwnership:
+        rows = await self._session.fetch_all(
+            "ownership_by_source",
+            binding_id=binding_id,
+            source=source,
+            position=position,
+            is_own=is_own,
+            wanted=None if node_ids is None else json.dumps(dict.fromkeys(node_ids)),
+            limit=limit,
+        )
+        return StoredOwnership(rows)
+
+    async def has_claims(self, binding_ids: Sequence[int], source: str) -> bool:
+        """Return whether a source claims anything in one of some bindings."""
+        return bool(await self._session.fetch_value("has_claims", binding_ids, source))
+
     async def read_drift_policies(self, binding_id: int) -> dict[str, DriftPolicies]:
         """Return the ``on_drift`` settings of each source's last run.
 

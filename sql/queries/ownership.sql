@@ -24,6 +24,39 @@ lateral (
 -- rows that ended branches leave behind, and read the whole table.
 where binding_id = (select $1::bigint) and to_position is null;
 
+-- name: ownership_by_source
+-- The ownership after the event at :position, as in present_ownership: with :is_own of the nodes on which :source has
+-- or had a claim, and otherwise of the rest. :wanted has node IDs as the keys of an object, for a fast lookup. If it is
+-- not null, only those nodes count, and the nodes that may have one of them in a list of peers.
+select node_id, is_empty, to_json(planned) as document
+from (
+    select * from ledger.ownership where binding_id = (select :binding_id::bigint) and to_position is null
+    union all
+    select * from ledger.ownership where binding_id = :binding_id and to_position > :position
+) o,
+lateral (
+    select kind, claims, owners, created_by, orphan_of, dropped_rows, released, former_identities, former_ids,
+           baseline_overrides, choices
+) planned
+where from_position <= :position
+  and (:wanted::text is null
+       or (select :wanted::jsonb) ? node_id
+       or ((select :wanted::jsonb) ?| peer_ids and strpos(o.claims::text, '"peers"') > 0))
+  -- Searching the text first saves parsing the JSON of the other sources' nodes.
+  and :is_own = (o.orphan_of is not distinct from :source::text
+                 or (strpos(o.claims::text, (select to_json(:source)::text)) > 0 and o.claims -> :source is not null)
+                 or (o.dropped_rows::text <> '{}' and o.dropped_rows -> :source is not null)
+                 or (o.released::text <> '{}' and o.released -> :source is not null))
+limit :limit;
+
+-- name: has_claims
+-- Whether source $2 claims anything in one of the bindings $1.
+select exists (
+    select from ledger.ownership
+    where binding_id = any($1::bigint[]) and to_position is null
+      and strpos(claims::text, (select to_json($2::text)::text)) > 0 and claims -> $2 is not null
+);
+
 -- name: conflicting_ownership
 select node_id, is_empty, to_json(o) as document from ledger.ownership o
 where binding_id = $1 and to_position is null and has_conflict

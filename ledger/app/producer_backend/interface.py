@@ -105,6 +105,14 @@ class Backend(Protocol):
             apply_here: Whether this process will apply the plan if it can, and no worker serves the destination.
         """
 
+    async def read_ownership_of_others(
+        self, binding: DestinationBinding, source: str, position: int, node_ids: Sequence[str] | None
+    ) -> Mapping[str, str]:
+        """Return the records that a source's state lacks, as JSON text: all, or those that concern some nodes.
+
+        ``position`` is that of the state's ownership. See ``ledger.ownership.partial``.
+        """
+
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         """Return the status of any source, which is empty if the ledger does not know it."""
 

@@ -83,6 +83,12 @@ class RemoteBackend:
         )
         return replace(state, past_writes=past_writes)
 
+    async def read_ownership_of_others(
+        self, binding: DestinationBinding, source: str, position: int, node_ids: Sequence[str] | None
+    ) -> Mapping[str, str]:
+        arguments = {"binding": binding, "source": source, "position": position, "node_ids": node_ids}
+        return await self._call("ownership-of-others", dict[str, str], **arguments)
+
     async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
         return await self._call("source", SourceStatus, binding=binding, source=source)
 

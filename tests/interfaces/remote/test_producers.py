@@ -6,6 +6,7 @@ import shlex
 import shutil
 import subprocess
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from unittest import mock
 
@@ -225,6 +226,23 @@ def test_second_source_sees_what_the_first_owns(producer: CommandLine) -> None:
     assert planned["conflicts"]["open"] == 1
     producer.source(*make_tags("abc"), name="renamed")
     assert "reads the same source as 'tags'" in producer.plan()["warnings"][0]
+
+
+def test_producer_loads_what_others_own_on_the_default_branch(cli: CommandLine, tmp_path: Path) -> None:
+    with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
+        host = replace(cli, sandbox=sandbox, branch="main")
+        host.source(*make_tags("abc"))
+        host.sync()
+        tokens = run_in_thread(make_tokens({"admin": host.get_dsns().admin}))
+        folder = tmp_path / "producer"
+        folder.mkdir()
+        with run_service(host) as url:
+            variables = {"APPLY_LEDGER_SERVER": url, "APPLY_LEDGER_TOKEN": tokens[Role.OPERATOR]}
+            remote = CommandLine(folder, sandbox, "main", folder / "no-database", variables)
+            remote.source(*make_tags("a", "other"), name="rival")
+            assert remote.plan()["conflicts"]["open"] == 1
+            remote.source(*make_tags("abc"), name="renamed")
+            assert "reads the same source as 'tags'" in remote.plan()["warnings"][0]
 
 
 def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> None:
