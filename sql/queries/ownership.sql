@@ -27,7 +27,7 @@ where binding_id = (select $1::bigint) and to_position is null;
 -- name: ownership_by_source
 -- The ownership after the event at :position, as in present_ownership: with :is_own of the nodes on which :source has
 -- or had a claim, and otherwise of the rest. :wanted has node IDs as the keys of an object, for a fast lookup. If it is
--- not null, only those nodes count, and the nodes that may have one of them in a list of peers.
+-- not null, only those nodes count, and the nodes that have one of them in a list of peers.
 select node_id, is_empty, to_json(planned) as document
 from (
     select * from ledger.ownership where binding_id = (select :binding_id::bigint) and to_position is null
@@ -41,7 +41,10 @@ lateral (
 where from_position <= :position
   and (:wanted::text is null
        or (select :wanted::jsonb) ? node_id
-       or ((select :wanted::jsonb) ?| peer_ids and strpos(o.claims::text, '"peers"') > 0))
+       -- The first two conditions are cheap, and rule out most rows.
+       or ((select :wanted::jsonb) ?| peer_ids and strpos(o.claims::text, '"peers"') > 0
+           and exists (select from jsonb_path_query(o.claims::jsonb, '$.*.peers.*[*]') listed (peer)
+                       where (select :wanted::jsonb) ? (listed.peer #>> '{}'))))
   -- Searching the text first saves parsing the JSON of the other sources' nodes.
   and :is_own = (o.orphan_of is not distinct from :source::text
                  or (strpos(o.claims::text, (select to_json(:source)::text)) > 0 and o.claims -> :source is not null)
