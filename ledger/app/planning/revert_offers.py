@@ -16,7 +16,7 @@ from ledger.plan.describe import find_parent_reference, format_name
 from ledger.store.ledger import Ledger
 
 _MAX_CHANGES = 2000
-"""A run's page reads only so many changes, so that its speed does not depend on the run's size."""
+"""The offers come from only so many changes, so that their cost does not depend on the run's size."""
 _MAX_OFFERS = 24
 
 

@@ -11,8 +11,10 @@ from ledger.app.planning.revert import plan_revert
 from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.planning.revert_offers import list_offers
 from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.commands import render_form
+from ledger.web.dashboard.rendering import build_run_url
 from ledger.web.parameters import RUN_PATH, BindingId, RunId, Text
 from ledger.web.service import Service, WebService
 
@@ -41,6 +43,16 @@ async def revert_run(request: Request, service: Service, binding_id: BindingId, 
     return await _plan_and_show(service, request, binding_id, run_id, RevertFilter())
 
 
+@router.get(RUN_PATH + "/revert-part")
+async def show_part_form(request: Request, service: Service, binding_id: BindingId, run_id: RunId) -> Response:
+    """Show the tickets and the objects by which a part of a run can be undone."""
+    service.require_writable()
+    run = await service.get_run(binding_id, run_id)
+    if not run.is_revertible:  # Its page says why.
+        return RedirectResponse(build_run_url(binding_id, run_id), status_code=303)
+    return await _render_part_form(service, request, run, PartForm())
+
+
 @router.post(RUN_PATH + "/revert-part", dependencies=[CSRF_CHECK])
 async def revert_part(
     request: Request, service: Service, binding_id: BindingId, run_id: RunId, form: Annotated[PartForm, Form()]
@@ -51,16 +63,22 @@ async def revert_part(
     try:
         return await _plan_and_show(service, request, binding_id, run_id, form.to_filter())
     except ApplyLedgerError as exc:
-        return render_form(
-            request,
-            "revert_part.html",
-            title=f"Revert a part of {run_id}",
-            current="/runs",
-            error=exc,
-            entered=form.model_dump(),
-            run=run,
-            offers=await list_offers(service.ledger, run),
-        )
+        return await _render_part_form(service, request, run, form, exc)
+
+
+async def _render_part_form(
+    service: WebService, request: Request, run: Run, form: PartForm, error: ApplyLedgerError | None = None
+) -> Response:
+    return render_form(
+        request,
+        "revert_part.html",
+        title=f"Revert a part of {run.run_id}",
+        current="/runs",
+        error=error,
+        entered=form.model_dump(),
+        run=run,
+        offers=await list_offers(service.ledger, run),
+    )
 
 
 async def _plan_and_show(

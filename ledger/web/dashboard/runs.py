@@ -119,8 +119,11 @@ async def show_run(
     keeps_outline = is_refresh(request) and query.has_outline and run.is_pending  # The plan does not change.
     if run.plan_stored and not keeps_outline:
         outline = await service.reviews.get_outline(run, LISTED_CHANGES)
+    can_revert = run.is_revertible and service.commands is not None and caller.has(Permission.OPERATE)
+    # The offers come from every change of the run, so a run that is listed only in part links to them instead.
+    links_to_offers = can_revert and outline is not None and outline.writes > LISTED_CHANGES
     offers = None
-    if run.is_revertible and service.commands and caller.has(Permission.OPERATE):
+    if can_revert and not links_to_offers:
         offers = await list_offers(service.ledger, run)
     reverts = []
     if run.reverted_by:  # They are on another branch if this run has been merged.
@@ -138,6 +141,7 @@ async def show_run(
         submitted=query.submitted if is_queued else None,
         outline=outline,
         offers=offers,
+        links_to_offers=links_to_offers,
         reverts=reverts,
     )
 

@@ -41,7 +41,7 @@ def _get_expected_roles(method: str, path: str) -> set[Role]:
         return AUDITORS
     if (method, path) == ("POST", "/status"):
         return AUDITORS
-    if method == "POST" or path.endswith(("/resume", "/stop")):
+    if method == "POST" or path.endswith(("/resume", "/stop", "/revert-part")):
         return {Role.OPERATOR}
     return READERS
 

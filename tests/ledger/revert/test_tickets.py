@@ -1,7 +1,9 @@
 """Undoing one ticket of a run that mixes several people's edits, and what a revert does to the sync around it."""
 
 from collections.abc import Iterator
+from string import ascii_lowercase
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -13,6 +15,8 @@ from ledger.core.errors import UsageError
 from ledger.core.principal import SCHEDULER, Principal
 from ledger.core.trigger_reasons import format_trigger_reason, join_reasons
 from ledger.lifecycle.run import Run
+from ledger.store.changes import ChangeQueries
+from ledger.web.dashboard.runs import LISTED_CHANGES
 from tests.support.harness.installation import Installation
 from tests.support.servers.logged_source import LoggedServer, serve_sites
 from tests.support.web.api import served
@@ -186,6 +190,26 @@ async def test_revert_that_writes_nothing_does_not_count_as_one(site: Installati
     assert (await revert(site, run_id)).applied == 0
 
     assert (await site.app.get_run(run_id)).reverted_by == []
+
+
+async def test_page_of_a_large_run_reads_no_changes_and_links_to_its_parts(
+    site: Installation, private_dsns: dict[str, str]
+) -> None:
+    site.write(ascii_lowercase[: LISTED_CHANGES + 1])
+    path = f"/bindings/1/runs/{await sync(site)}"
+    spy = mock.patch.object(ChangeQueries, "list_rows", autospec=True, side_effect=ChangeQueries.list_rows)
+
+    async with (
+        served(private_dsns, commands=site.context, settings=site.context.settings) as server,
+        visitor(server, Role.OPERATOR) as user,
+    ):
+        with spy as list_rows:
+            page = (await user.get(path)).text
+        parts = (await user.get(f"{path}/revert-part")).text
+
+    assert list_rows.call_count == 0
+    assert f'href="{path}/revert-part"' in page
+    assert parts.count('name="only" value="BuiltinTag ') == LISTED_CHANGES + 1
 
 
 async def test_dashboard_and_api_select_a_ticket(
