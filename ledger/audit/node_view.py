@@ -21,11 +21,6 @@ class NodeView(Maskable):
     identity: dict[str, Any]
 
     @staticmethod
-    def describe(node: Node) -> dict[str, Any]:
-        """Return the values of these fields for a node."""
-        return {name: getattr(node, name) for name in NodeView.model_fields} | {"node_id": node.key}
-
-    @staticmethod
     def describe_claimed(row: BindingRow, node_id: str, kind: str, nodes: Mapping[str, Node]) -> dict[str, Any]:
         """Return the values of these fields for a claimed object. An object that is only enriched may have no name."""
         node = nodes.get(node_id)

@@ -3,8 +3,8 @@
 import asyncio
 import json
 import time
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import AsyncIterator, Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
 from datetime import datetime
 from functools import cached_property
 from itertools import batched, groupby
@@ -220,6 +220,15 @@ class OwnershipQueries:
     async def has_claims(self, binding_ids: Sequence[int], source: str) -> bool:
         """Return whether a source claims anything in one of some bindings."""
         return bool(await self._session.fetch_value("has_claims", binding_ids, source))
+
+    async def iter_parts(self, binding_id: int, size: int) -> AsyncIterator[Ownership]:
+        """Yield the ownership of all objects by node id, in parts of at most ``size``. A run can end between two."""
+        base = await self._catch_up_with_base(binding_id)
+        binding_ids = [binding_id, base.binding_id] if base else [binding_id]
+        node_ids = sorted(row["node_id"] for row in await self._session.fetch_all("present_ownership_ids", binding_ids))
+        policies = await self.read_drift_policies(binding_id)
+        for batch in batched(node_ids, size, strict=False):
+            yield replace(await self.read(binding_id, batch), drift_policies=policies)
 
     async def read_drift_policies(self, binding_id: int) -> dict[str, DriftPolicies]:
         """Return the ``on_drift`` settings of each source's last run.

@@ -60,6 +60,10 @@ select exists (
       and strpos(claims::text, (select to_json($2::text)::text)) > 0 and claims -> $2 is not null
 );
 
+-- name: present_ownership_ids
+-- The nodes that have a present row in one of the bindings $1.
+select distinct node_id from ledger.ownership where binding_id = any ($1::bigint[]) and to_position is null;
+
 -- name: conflicting_ownership
 select node_id, is_empty, to_json(o) as document from ledger.ownership o
 where binding_id = $1 and to_position is null and has_conflict

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from ledger.audit.drift.baselines import (
     BATCH_SIZE,
     KnownObject,
+    Label,
     add_edits_found_by_passes,
     forget_deleted_orphans,
     read_objects,
@@ -24,6 +25,7 @@ from ledger.audit.drift.links import (
     list_unknown_peers,
 )
 from ledger.audit.drift.view import DriftView
+from ledger.audit.drift.writes import LastWrite
 from ledger.audit.history.claims import describe_unconfirmed, read_claimed_nodes
 from ledger.audit.node_view import NodeView
 from ledger.core.labelled_passwords import mask_passwords
@@ -41,7 +43,7 @@ from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.origins import Evidence, Origin, find_origin
 from ledger.plan.describe import SENSITIVE, has_peers, mask_value
 from ledger.plan.values import is_blank
-from ledger.store.history import END_OF_LOG, FieldWrite, Node
+from ledger.store.history import END_OF_LOG
 from ledger.store.ledger import Ledger
 
 _NO_METADATA = ObjectMetadata()
@@ -57,7 +59,7 @@ async def compare_with_baselines(
     """
     # Read all kinds even if only one is compared, because a link can have its baseline on either end.
     objects = await read_objects(ledger, row.id, schema)
-    await add_edits_found_by_passes(ledger, row, objects, schema)
+    await add_edits_found_by_passes(ledger, row.id, objects, schema)
     lookup = NodeLookup(reader, schema)
     await forget_deleted_orphans(objects, lookup, schema)
     unclaimed = UnclaimedWrites(await ledger.ownership.find_runs_without_claims(row.id), lookup)
@@ -65,13 +67,13 @@ async def compare_with_baselines(
     links = await asyncio.to_thread(collect_links, objects, unclaimed, schema)
     await excuse_removed_links(ledger, row.id, objects, links)
     kept = KeptEdits(schema, lookup, links, await read_kept_edits(ledger, row.id, objects.values()))
-    comparison = _Comparison(reader, schema, lookup, links, kept)
+    comparison = _Comparison(row, reader, schema, lookup, links, kept)
 
     found: list[DriftView] = []
     for batch in batched(_select_objects(objects.values(), schema, kind), BATCH_SIZE, strict=False):
         found += await comparison.compare(batch)
     if kind is None:
-        found += _list_unknown_kinds(objects.values(), schema)
+        found += _list_unknown_kinds(row, objects.values(), schema)
     kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
     selected = {item.id for item in objects.values() if item.kind in kinds}
     found += await _list_unconfirmed(ledger, row, selected, found)
@@ -146,13 +148,13 @@ def _mask(field: str | None, value: Any) -> Any:
 
 def _select_objects(
     objects: Iterable[KnownObject], schema: DestinationSchema, kind: str | None
-) -> list[tuple[Node, KnownObject]]:
+) -> list[tuple[Label, KnownObject]]:
     """Return the objects to compare, sorted by kind."""
     kinds = schema.kinds if kind is None else schema.concrete_kinds(kind)
     selected = []
     for item in objects:
-        if item.node and item.fields and item.kind in kinds:
-            selected.append((item.node, item))
+        if item.label and item.fields and item.kind in kinds:
+            selected.append((item.label, item))
     return sorted(selected, key=lambda pair: pair[0].kind)
 
 
@@ -160,24 +162,25 @@ def _select_objects(
 class _Comparison:
     """Compares batches of objects with the destination."""
 
+    row: BindingRow
     reader: InfrahubReader
     schema: DestinationSchema
     lookup: NodeLookup
     links: Links
     kept: KeptEdits
 
-    async def compare(self, objects: Sequence[tuple[Node, KnownObject]]) -> list[DriftView]:
+    async def compare(self, objects: Sequence[tuple[Label, KnownObject]]) -> list[DriftView]:
         observed_by_id = await self.lookup.read((item.kind, item.id, item.fields) for _, item in objects)
         found = []
-        differing: list[tuple[Node, KnownObject, str]] = []
-        for node, item in objects:
+        differing: list[tuple[Label, KnownObject, str]] = []
+        for label, item in objects:
             observed = observed_by_id.get(item.id)
             if observed:
                 for name in item.fields:
                     if self._is_edited(item, observed, name, _NO_METADATA):
-                        differing.append((node, item, name))
+                        differing.append((label, item, name))
             elif item.claimants:  # Once no source maps an object, deleting it is what its recorded delete asks for.
-                view = _build_view(node, item, field=None, expected=None, current=None)
+                view = _build_view(self.row, label, item, field=None, expected=None, current=None)
                 found.append(_mark_kept(view, self.kept.list_rejected_recreations(item.id)))
 
         drifted = await self._omit_filled_in(differing, observed_by_id)
@@ -187,15 +190,15 @@ class _Comparison:
         values = await self.lookup.describe(fields)
         edits = [self._build_edit(observed, name) for observed, name in fields]
         authors = await self.reader.read_authors(edits)
-        for (node, item, name), value in zip(drifted, values, strict=True):
-            view = _build_view(node, item, name, self._describe_baseline(item, name), value)
+        for (label, item, name), value in zip(drifted, values, strict=True):
+            view = _build_view(self.row, label, item, name, self._describe_baseline(item, name), value)
             view = _mark_kept(view, self.kept.list_choices(observed_by_id[item.id], name))
             found.append(view.model_copy(update={"edit_author": authors.get((item.id, name))}))
         return found
 
     async def _omit_filled_in(
-        self, differing: Sequence[tuple[Node, KnownObject, str]], observed_by_id: Mapping[str, ObservedObject]
-    ) -> list[tuple[Node, KnownObject, str]]:
+        self, differing: Sequence[tuple[Label, KnownObject, str]], observed_by_id: Mapping[str, ObservedObject]
+    ) -> list[tuple[Label, KnownObject, str]]:
         """Return the fields that are edits even in the light of their metadata, such as their objects' templates."""
         selected: dict[str, SelectedFields] = {}
         for _, item, name in differing:
@@ -205,9 +208,9 @@ class _Comparison:
         metadata = await self.reader.read_metadata(selected.values())
 
         edited = []
-        for node, item, name in differing:
+        for label, item, name in differing:
             if self._is_edited(item, observed_by_id[item.id], name, metadata.get(item.id, _NO_METADATA)):
-                edited.append((node, item, name))
+                edited.append((label, item, name))
         return edited
 
     def _build_edit(self, observed: ObservedObject, name: str) -> EditedField:
@@ -247,7 +250,7 @@ class _Comparison:
             metadata=metadata,
         )
 
-    def _find_unclaimed_peers(self, end: End, write: FieldWrite, peers: Sequence[PeerPointer]) -> set[str]:
+    def _find_unclaimed_peers(self, end: End, write: LastWrite, peers: Sequence[PeerPointer]) -> set[str]:
         """Return the written peers that nobody claims: of a kind that is not mapped, or set by ``create_only``."""
         claimed_kinds = {reference["peer_kind"] for reference in self.links.list_references(end)}
         unknown_kinds = {reference["peer_kind"] for reference in list_unknown_peers(write)}
@@ -267,17 +270,19 @@ class _Comparison:
         return next(iter(peers), None)
 
 
-def _list_unknown_kinds(objects: Iterable[KnownObject], schema: DestinationSchema) -> list[DriftView]:
+def _list_unknown_kinds(row: BindingRow, objects: Iterable[KnownObject], schema: DestinationSchema) -> list[DriftView]:
     """Return an entry for each object that a source still maps, although the schema has lost its kind."""
     found = []
     for item in objects:
-        if item.node and item.claimants and schema.node(item.kind) is None:
-            view = _build_view(item.node, item, field=None, expected=None, current=None)
+        if item.label and item.claimants and schema.node(item.kind) is None:
+            view = _build_view(row, item.label, item, field=None, expected=None, current=None)
             found.append(view.model_copy(update={"status": "unknown_kind"}))
     return found
 
 
-def _build_view(node: Node, item: KnownObject, field: str | None, expected: Any, current: Any) -> DriftView:
+def _build_view(
+    row: BindingRow, label: Label, item: KnownObject, field: str | None, expected: Any, current: Any
+) -> DriftView:
     """Return the entry of a changed field or, without a field, of a deleted object."""
     source = next(iter(item.claimants), item.orphan_of or "")
     status: Literal["changed", "deleted"]
@@ -294,10 +299,15 @@ def _build_view(node: Node, item: KnownObject, field: str | None, expected: Any,
     if write is not None:
         source = write.source
         run_id = write.run_id
-        position = write.position
+        position = write.order.position
         repeats = write.repeats
     return DriftView(
-        **NodeView.describe(node),
+        url=row.url,
+        branch=row.branch,
+        node_id=item.id,
+        kind=label.kind,
+        name=label.name,
+        identity=label.identity,
         field=field,
         written=_mask(field, expected),
         source=source,

@@ -32,8 +32,8 @@ async def read_kept_edits(
             kept[held.target].append(held)
     deleted_kinds = {held.change.kind for held in creates.values()}
     for item in objects:
-        if item.node is not None and item.kind in deleted_kinds:
-            create_id = canonical_operation_id("create", item.kind, item.node.identity)
+        if item.label is not None and item.kind in deleted_kinds:
+            create_id = canonical_operation_id("create", item.kind, item.label.identity)
             if create_id in creates:
                 kept[item.id].append(creates[create_id])
     return kept

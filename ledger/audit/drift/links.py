@@ -8,6 +8,7 @@ from itertools import batched
 from typing import Any, NamedTuple
 
 from ledger.audit.drift.baselines import BATCH_SIZE, KnownObject
+from ledger.audit.drift.writes import LastWrite
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.nodes import (
     NodeLookup,
@@ -17,7 +18,7 @@ from ledger.infrahub.nodes import (
     list_peers,
 )
 from ledger.plan.derived import is_query_membership
-from ledger.store.history import FieldWrite, Order
+from ledger.store.history import Order
 from ledger.store.ledger import Ledger
 
 
@@ -85,39 +86,39 @@ class Links:
 
     def list_references(self, end: End) -> list[Mapping[str, Any]]:
         """Return the expected peers of an end, for display."""
-        references = [peer.reference for peer in self._peers[end].values()]
-        return references + self._peers_without_id[end]
+        references = [peer.reference for peer in self.get_peers(end).values()]
+        return references + self._peers_without_id.get(end, [])
 
     def find_unexpected(self, end: End, peer_ids: set[str]) -> frozenset[str]:
         """Return the given peers that are certainly not expected."""
-        if self._peers_without_id[end]:
+        if end in self._peers_without_id:
             return frozenset()
-        return frozenset(peer_ids - self._peers[end].keys())
+        return frozenset(peer_ids - self.get_peers(end).keys())
 
     def matches(self, end: End, peer_ids: set[str]) -> bool:
         """Return whether these are the expected peers.
 
         An expected peer without an id may have been renamed, so it matches any peer.
         """
-        expected = self._peers[end].keys()
+        expected = self.get_peers(end).keys()
         if not peer_ids.issuperset(expected - self._excused.get(end, set())):
             return False
         other_peers = peer_ids - expected
-        return len(other_peers) == len(self._peers_without_id[end])
+        return len(other_peers) == len(self._peers_without_id.get(end, ()))
 
 
 def collect_links(objects: Mapping[str, KnownObject], unclaimed: UnclaimedWrites, schema: DestinationSchema) -> Links:
     """Return the links of all baselines. ``unclaimed`` has resolved its peers."""
     links = Links(schema)
-    for end in _list_ends_in_write_order(objects.values()):
-        item, name = objects[end.node_id], end.field
+    for _, node_id, name in _list_ends_in_write_order(objects.values()):
+        item = objects[node_id]
         if name in item.baseline.links:  # It has cardinality one, so its peer replaces any earlier one.
-            links.clear(end)
+            links.clear(End(node_id, name))
         unclaimed.correct_end(links, item, name)
 
         peer_ids = item.baseline.peers.get(name) or list_peers(item.baseline.links.get(name))
         write = item.writes.get(name)
-        written = dict(zip(write.peer_ids or (), list_peers(write.new), strict=False)) if write else {}
+        written = dict(zip(write.peer_ids or (), list_peers(write.peers), strict=False)) if write else {}
         for peer_id in peer_ids:
             if peer_id in objects:
                 reference = objects[peer_id].reference
@@ -151,7 +152,7 @@ def _find_omitted_peers(objects: Mapping[str, KnownObject], links: Links) -> dic
     omitted = defaultdict(list)
     for item in objects.values():
         for name, write in item.writes.items():
-            if write.peer_ids is None or not isinstance(write.new, list):
+            if write.peer_ids is None or not isinstance(write.peers, list):
                 continue
             end, written_ids = End(item.id, name), set(write.peer_ids)
             for peer_id, peer in links.get_peers(end).items():
@@ -159,21 +160,22 @@ def _find_omitted_peers(objects: Mapping[str, KnownObject], links: Links) -> dic
                     continue
                 peer_write = objects[peer_id].writes.get(peer.reverse)
                 is_linked_since = peer_write is not None and peer_write.order > write.order
-                if not is_linked_since and peer.reference not in write.new:
+                if not is_linked_since and peer.reference not in write.peers:
                     omitted[end].append(objects[peer_id])
     return omitted
 
 
-def _list_ends_in_write_order(objects: Iterable[KnownObject]) -> list[End]:
-    """Return the ends that have a baseline. Those that were never written come first."""
+def _list_ends_in_write_order(objects: Iterable[KnownObject]) -> list[tuple[Order, str, str]]:
+    """Return the order, node id and field of each end with a baseline. Those that were never written come first."""
     ordered = []
+    never_written = Order(0)
     for item in objects:
         for name in (*item.baseline.links, *item.baseline.peers):
-            order = Order(0)
+            order = never_written
             if name in item.writes:
                 order = item.writes[name].order
-            ordered.append((order, End(item.id, name)))
-    return [end for _, end in sorted(ordered)]
+            ordered.append((order, item.id, name))
+    return sorted(ordered)
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,12 +211,12 @@ class UnclaimedWrites:
             links.add(item, name, peer_id, reference)
 
 
-def list_unknown_peers(write: FieldWrite) -> list[Any]:
+def list_unknown_peers(write: LastWrite) -> list[Any]:
     """Return the references of the written peers whose node ids the ledger does not know."""
     if write.peer_ids is None:
         return []
     references = []
-    for peer_id, reference in zip(write.peer_ids, list_peers(write.new), strict=True):
+    for peer_id, reference in zip(write.peer_ids, list_peers(write.peers), strict=True):
         if peer_id is None:
             references.append(reference)
     return references

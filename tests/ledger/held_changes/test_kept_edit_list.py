@@ -1,15 +1,17 @@
 """``drift`` and its page list what to enter in the source, with the decision behind each kept edit."""
 
+import asyncio
 import re
 from collections.abc import AsyncIterator
 from typing import Any
 
 import pytest
 
-from ledger.app.reports.drift import check_drift
+from ledger.app.reports.drift import check_drift, find_drift
 from ledger.app.tokens import Role
 from ledger.core.exit_codes import ExitCode
 from ledger.plan.describe import SENSITIVE
+from ledger.web.service import WebService
 from tests.support.harness.network import Network, cli, get_request, net
 from tests.support.plans.planning import mapped
 from tests.support.plans.sandbox_schema import attribute
@@ -52,6 +54,30 @@ async def keep_note(net: Network) -> str:
 
 def get_names(peers: Any) -> list[str]:
     return sorted(peer["identity"]["name"] for peer in peers)
+
+
+async def test_concurrent_checks_take_turns(server: Served, net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    await net.sync()
+    steps = []
+    all_have_asked = asyncio.Barrier(3)
+    check_drift_in_turn = WebService.check_drift
+
+    async def ask_together(service: WebService, *arguments: Any) -> Any:
+        await all_have_asked.wait()
+        return await check_drift_in_turn(service, *arguments)
+
+    async def record(*arguments: Any) -> Any:
+        steps.append("start")
+        found = await find_drift(*arguments)
+        steps.append("end")
+        return found
+
+    monkeypatch.setattr(WebService, "check_drift", ask_together)
+    monkeypatch.setattr("ledger.web.service.find_drift", record)
+    async with visitor(server, Role.AUDITOR) as user, server.client(Role.AUDITOR) as client:
+        await asyncio.gather(user.get(PAGE), user.get(PAGE), client.get(f"{BASE}{PAGE}"))
+
+    assert steps == ["start", "end"] * 3
 
 
 async def test_each_output_has_the_source_value_and_the_decision(net: Network, server: Served) -> None:
