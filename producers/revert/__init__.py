@@ -12,7 +12,7 @@ these steps:
 5. ``report`` lists the changes that cannot be undone.
 
 ``planning`` runs these steps, and ``model`` defines their shared types. ``ownership`` looks up the past and present
-owners of each field.
+owners of each field. ``reading`` decides which objects are read from Infrahub.
 
 A *partial revert* undoes only some changes, such as those of one ticket. After step 1, ``selection`` takes the other
 changes out of the run, and ``rewind`` does the same for the ownership. The remaining steps work as before.

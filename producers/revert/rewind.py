@@ -50,9 +50,9 @@ class UndoneChanges:
         """Record that an object returns without one of its former links."""
         _add_link(self._missing[end.holder.id], end)
 
-    def includes(self, node: PeerPointer) -> bool:
+    def includes(self, node_id: str) -> bool:
         """Return whether anything about an object is undone."""
-        return node.id in self._whole_ids or node.id in self._undone
+        return node_id in self._whole_ids or node_id in self._undone
 
     def rewind(self, node: PeerPointer, before: ObjectOwnership, after: ObjectOwnership) -> ObjectOwnership:
         """Return the ownership to which an object goes back, given its ownership before and after the whole run."""

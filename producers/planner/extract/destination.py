@@ -1,12 +1,13 @@
 """Reads the Infrahub objects that the planner needs.
 
 This module reads every kind of object that the mapping writes. It also reads linked kinds, and kinds that share a
-uniqueness constraint with a mapped kind.
+uniqueness constraint with a mapped kind. A revert can do with less, so :func:`load_nodes` reads only some objects.
 
 Other users can create and delete objects during the read, so a link may point to an object that the read did not
 return. Such objects are looked up afterwards.
 """
 
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterable, Iterator, Set
 from dataclasses import dataclass, field, replace
 from functools import cache, cached_property
@@ -15,7 +16,8 @@ from typing import Any
 from ledger.core.schema import NAMESPACE_FIELD
 from ledger.infrahub.errors import IncompleteExtractionError
 from ledger.infrahub.missing_peers import resolve_missing_peers
-from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
+from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, NodeKey, NodeLookup, ObservedObject, PeerPointer
+from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.values import normal_form
@@ -23,6 +25,9 @@ from producers.planner.extract.cache import CachingReader
 from producers.planner.extract.mapping import DEFAULT_NAMESPACE_FLAG, NAMESPACE_KIND, CompiledMapping
 from producers.planner.extract.records import LinkPool, NodeRecord, ObjectRef, share_text
 from producers.planner.extract.snapshots import SnapshotSet
+
+_COST_OF_READING_BY_ID = 4
+"""The rows that :func:`load_nodes` reads for a node: the node and a parent, each once by id and once by name."""
 
 
 @dataclass
@@ -126,7 +131,7 @@ async def load_destination(
     """
     side = DestinationSide()
     extraction = _Extraction(reader, mapping, progress, side)
-    pending = list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
+    pending = _list_kinds(mapping)
     while pending:  # A peer can be of a kind that the mapping does not name, such as another kind of its generic.
         await extraction.read(pending)
         # A kind that is newer than the schema cannot be read. ``complete_peers`` reports its objects.
@@ -139,6 +144,58 @@ async def load_destination(
     await reader.save()  # This frees the cache, so the identities can take its memory.
     _identify_nodes(side, mapping)
     return side
+
+
+async def load_nodes(
+    reader: InfrahubReader, mapping: CompiledMapping, nodes: Iterable[PeerPointer], snapshots: SnapshotSet
+) -> DestinationSide | None:
+    """Read only some nodes, the IP namespaces, and whatever they link to, with the errors of :func:`load_destination`.
+
+    Return None if whole kinds must be read instead. That is so if it is cheaper, or if one of the objects has a
+    namesake, which the planner must see so that it names the object by id.
+    """
+    kinds = [kind for kind in _list_kinds(mapping) if kind in mapping.schema.kinds]
+    wanted = {node for node in nodes if node.kind in kinds}
+    if len(wanted) > READ_BATCH_SIZE:  # Counting a large kind takes longer than reading one batch.
+        counts = await reader.counts(kinds)
+        if len(wanted) * _COST_OF_READING_BY_ID > sum(counts.values()):
+            return None
+
+    side = DestinationSide({kind: {} for kind in kinds})
+    extraction = _Extraction(CachingReader(reader), mapping, lambda _done, _total: None, side)
+    if NAMESPACE_KIND in kinds:  # The planner looks for the default namespace.
+        await extraction.read([NAMESPACE_KIND])
+    await extraction.read_with_peers(wanted)
+    await extraction.complete_peers()
+    _identify_nodes(side, mapping)
+    if await _has_namesakes(reader, mapping, side):
+        return None
+    for node in side.nodes.values():
+        snapshots.add_node(node)
+    return side
+
+
+def _list_kinds(mapping: CompiledMapping) -> list[str]:
+    return list(dict.fromkeys([*mapping.kinds, *mapping.find_peer_kinds(), *mapping.find_sibling_kinds()]))
+
+
+async def _has_namesakes(reader: InfrahubReader, mapping: CompiledMapping, side: DestinationSide) -> bool:
+    """Return whether any node shares its identity with another object in Infrahub.
+
+    Peers are compared by id. That suffices, because the peers are among the nodes and are checked too.
+    """
+    named = [node for node in side.nodes.values() if node.ref is not None]
+    keys: list[NodeKey] = []
+    for node in named:
+        key = {}
+        for name in mapping.get_identifiers(node.kind):
+            if name in node.values:
+                key[name] = node.values[name]
+            else:
+                key[name] = [{"destination_id": peer.id} for peer in node.get_pointers(name)]
+        keys.append((node.kind, key))
+    holders = await NodeLookup(reader, mapping.schema).find(keys)
+    return any(node_ids != [node.id] for node, node_ids in zip(named, holders, strict=True))
 
 
 class _Extraction:
@@ -187,6 +244,19 @@ class _Extraction:
             self._done += 1
             self._progress(self._done, max(self._done, self._total))
         self._total += len(nodes) - expected
+
+    async def read_with_peers(self, nodes: Set[PeerPointer]) -> None:
+        """Read some nodes by id, then their peers, and so on. Those that do not exist are left out."""
+        requested: set[PeerPointer] = set()
+        while pending := {*nodes, *self.pointers} - requested:
+            requested |= pending
+            ids_by_kind: dict[str, set[str]] = defaultdict(set)
+            for node in pending:
+                if node.kind in self._mapping.schema.kinds:
+                    ids_by_kind[node.kind].add(node.id)
+            for kind, ids in sorted(ids_by_kind.items()):
+                known = self._side.by_id.setdefault(kind, {})
+                known.update(await self._fetch_nodes(kind, ids - known.keys()))
 
     def _select_fields(self, kind: str) -> FieldSelection:
         """Return the fields to read.

@@ -3,6 +3,7 @@
 import os
 from contextlib import suppress
 from copy import deepcopy
+from functools import partial
 from random import Random
 from typing import Any
 from unittest.mock import patch
@@ -86,19 +87,20 @@ async def test_revert_restores_earlier_state(lab: RevertLab, seed: int) -> None:
 async def revert_random_part(lab: RevertLab, run: Plan, random: Random) -> None:
     """Undo about half of a run's fields, as tickets could divide them. Draw again if the selection is refused."""
 
-    async def select_at_random(*arguments: Any) -> tuple[dict[str, set[str]], list[str]]:
+    async def select_at_random(seed: float, *arguments: Any) -> tuple[dict[str, set[str]], list[str]]:
         all_fields, _ = await select_fields(*arguments)
+        draws = Random(seed)  # The lab plans twice, and needs the same selection for both plans.
         selected = {}
         for node_key, names in all_fields.items():
-            if drawn := {name for name in sorted(names) if random.random() < 0.4}:
+            if drawn := {name for name in sorted(names) if draws.random() < 0.4}:
                 selected[node_key] = drawn
         return selected, []
 
-    with patch("ledger.app.planning.revert.select_fields", select_at_random):
-        for _ in range(20):
-            with suppress(UsageError):
-                await lab.revert(run, *KINDS)
-                return
+    for _ in range(20):
+        select = partial(select_at_random, random.random())
+        with patch("ledger.app.planning.revert.select_fields", select), suppress(UsageError):
+            await lab.revert(run, *KINDS)
+            return
     pytest.fail("Every selection was refused.")
 
 

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.planning.revert import RevertedRun, save_revert_plan
@@ -12,6 +13,7 @@ from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
 from producers.planner.request import PlanRequest
 from producers.planner.result import Plan
+from producers.revert.ownership import OwnershipHistory
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.documents import DocumentLab
 from tests.support.harness.lab import Inventory
@@ -40,6 +42,18 @@ class RevertLab(DocumentLab):
         return run
 
     async def plan_revert(self, run: Plan | Path, *only: str) -> Plan:
+        """Plan a revert, and check that it equals the plan that results from reading everything."""
+        with (
+            patch("producers.revert.planning.select_nodes", return_value=None),
+            patch.object(OwnershipHistory, "_has_changed_identity", return_value=True),
+        ):
+            expected = await self.plan_revert_once(run, *only)
+        plan = await self.plan_revert_once(run, *only)
+        assert _read_content(plan) == _read_content(expected)
+        assert plan.warnings == expected.warnings
+        return plan
+
+    async def plan_revert_once(self, run: Plan | Path, *only: str) -> Plan:
         run_id = run.name if isinstance(run, Path) else run.run_id
         async with self.pipeline.open_reader() as reader, self.pipeline.open_ledger() as ledger:
             row = await ledger.bindings.get_by_id(self.pipeline.binding_id)
@@ -73,6 +87,10 @@ class RevertLab(DocumentLab):
             },
         )
         return {"content": self.pipeline.content(), **{name: state for name, state in owned.items() if state}}
+
+
+def _read_content(plan: Plan) -> dict[str, str]:
+    return {path.name: path.read_text() for path in plan.run_dir.glob("*.jsonl")}
 
 
 def list_reasons(run: Plan) -> list[str]:
