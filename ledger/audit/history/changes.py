@@ -26,21 +26,32 @@ from ledger.audit.history.people import find_person
 from ledger.audit.history.reasons import build_reason_pattern
 from ledger.audit.history.resumptions import find_resumption, list_resumed_periods, read_starts
 from ledger.audit.history.signoff import Signoff
+from ledger.audit.history.write_details import (
+    BranchPosition,
+    ConflictChoice,
+    FoundName,
+    IsMappingChanged,
+    IsOldChecked,
+    OldValue,
+    OldValueAuthor,
+    OutcomePosition,
+    SourceEdits,
+    Triggerers,
+    WriteAction,
+)
 from ledger.core.errors import NotFoundError, TamperingError, UsageError
-from ledger.core.models import Position
 from ledger.core.principal import Principal
 from ledger.core.text import with_close_match
 from ledger.database.connections import Record
 from ledger.database.log import BindingRow
 from ledger.lifecycle.run import Run
 from ledger.plan.canonical import object_key, same_bytes
-from ledger.plan.coverage import EditAuthor, SourceEdit
 from ledger.plan.describe import SENSITIVE, has_peers, mask_fields, mask_value
 from ledger.plan.masking import Maskable
 from ledger.plan.records import asserted_fields
 from ledger.plan.selectors import Identity, ObjectSelector, parse_selector
 from ledger.store.changes import WHOLE_LOG, ChangeKey, LoggedRun, Period, Selection, WrittenField
-from ledger.store.history import Action, Node, RecordedMerge
+from ledger.store.history import Node, RecordedMerge
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 
@@ -89,36 +100,24 @@ class FieldChange(Maskable):
         description="When the ledger recorded the write. If the write was merged from another branch, this is "
         "when the ledger recorded the merge."
     )
-    action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
+    action: WriteAction
     kind: str
     name: str = Field(
         description="The object's name, as given in the plan. If the change is a side effect of deleting another "
         "object, this is the latest known name instead."
     )
-    found_name: str | None = Field(
-        description="The object's name as read from Infrahub, if it differs from the name in the plan."
-    )
+    found_name: FoundName
     field: str | None = Field(
         description="The name of the field. Null if the write tried to create the object and the outcome is "
         "unknown. In that case, `new` contains all fields."
     )
-    old: Any = Field(description="The value that was observed before the write.")
+    old: OldValue
     new: Any
     is_old_known: bool
-    is_old_checked: bool = Field(
-        description="Whether `old` was verified against Infrahub. False if `old` is unknown, or was copied from "
-        "the plan without verification."
-    )
-    edit_author: EditAuthor | None = Field(
-        default=None, description="Who set the `old` value by editing Infrahub directly, as recorded in the plan."
-    )
-    choice: Signoff | None = Field(
-        default=None, description="Who resolved a conflict in favour of the `new` value, and why."
-    )
-    source_edits: list[SourceEdit] = Field(
-        default_factory=list,
-        description="Who changed the source row, as reported by the source. The oldest edit is first.",
-    )
+    is_old_checked: IsOldChecked
+    edit_author: OldValueAuthor = None
+    choice: ConflictChoice = None
+    source_edits: SourceEdits = Field(default_factory=list)
     peer_ids: list[str | None] | None = Field(description="The node ID of each linked object in `new`, where known.")
     confirmed: bool = Field(
         description="Whether the write is known to have taken effect. False if the outcome is unknown."
@@ -126,11 +125,9 @@ class FieldChange(Maskable):
     source: str
     run_id: str
     reason: str
-    is_mapping_changed: bool = Field(
-        default=False, description="Whether the mapping had changed since the source's previous run."
-    )
+    is_mapping_changed: IsMappingChanged = False
     committer: Principal
-    triggered_by: list[Principal] = Field(default=[], description="Who triggered the scheduled sync behind the run.")
+    triggered_by: Triggerers = Field(default=[])
     approver: Principal | None
     releaser: Principal | None = Field(
         description="Who let the changes proceed after a guard (a built-in safety check) held them."
@@ -146,14 +143,8 @@ class FieldChange(Maskable):
     node_key: str = Field(description="The key that identifies the object in URLs.")
     url: str
     branch: str
-    position: Position = Field(
-        description="The log position of the event that records the write's outcome. If the write was merged from "
-        "another branch, this is the position of the merge event."
-    )
-    branch_position: Position = Field(
-        description="If the write was merged from another branch, the position of the write in that branch's "
-        "event log. Otherwise 0."
-    )
+    position: OutcomePosition
+    branch_position: BranchPosition
     run_binding_id: int = Field(description="The ID of the destination to which the run was committed.")
     log_binding_id: int = Field(description="The ID of the destination whose event log records the write's outcome.")
 

@@ -33,6 +33,19 @@ from ledger.audit.history.resumptions import find_resumption, read_starts
 from ledger.audit.history.signoff import Signoff
 from ledger.audit.history.state import ObjectState, get_state
 from ledger.audit.history.timeline import read_notes
+from ledger.audit.history.write_details import (
+    BranchPosition,
+    ConflictChoice,
+    FoundName,
+    IsMappingChanged,
+    IsOldChecked,
+    OldValue,
+    OldValueAuthor,
+    OutcomePosition,
+    SourceEdits,
+    Triggerers,
+    WriteAction,
+)
 from ledger.audit.history.written_state import find_outcomes_by_name, read_node_names
 from ledger.core.errors import NotFoundError
 from ledger.core.models import Position, View
@@ -42,7 +55,7 @@ from ledger.lifecycle.held_changes import HeldChange
 from ledger.ownership.rules import ObjectOwnership
 from ledger.plan.canonical import canonical_operation_id, same_bytes
 from ledger.plan.claims import rename_keys
-from ledger.plan.coverage import DELETION, EditAuthor, SourceEdit, merge_source_edits
+from ledger.plan.coverage import DELETION, EditAuthor, merge_source_edits
 from ledger.plan.describe import SENSITIVE, mask_value
 from ledger.plan.ids import TargetId
 from ledger.plan.masking import Maskable, mask_result
@@ -51,7 +64,6 @@ from ledger.plan.records import asserted_fields, observed_values
 from ledger.store.changes import LoggedRun, Selection, WrittenField
 from ledger.store.history import (
     END_OF_LOG,
-    Action,
     FieldWrite,
     Node,
     NodeName,
@@ -68,22 +80,15 @@ _NODES_PER_QUERY = 500
 class ValueChange(View):
     """What an operation did, or tried to do, to one field."""
 
-    old: Any = Field(description="The value that was observed before the write.")
+    old: OldValue
     new: Any
     is_old_known: bool = Field(
         description="Whether the old value is known. False if the write created the object, or if the plan "
         "recorded no old values."
     )
-    is_old_checked: bool = Field(
-        description="Whether `old` was verified against Infrahub. False if `old` is unknown, or was copied from "
-        "the plan without verification."
-    )
-    edit_author: EditAuthor | None = Field(
-        default=None, description="Who set the `old` value by editing Infrahub directly, as recorded in the plan."
-    )
-    choice: Signoff | None = Field(
-        default=None, description="Who resolved a conflict in favour of the `new` value, and why."
-    )
+    is_old_checked: IsOldChecked
+    edit_author: OldValueAuthor = None
+    choice: ConflictChoice = None
     peer_ids: list[str | None] | None = Field(default=None, description="The node ID of each linked object in `new`.")
     link: Literal["added", "removed"] | None = Field(
         default=None,
@@ -103,18 +108,12 @@ class Cause(View):
 class HistoryEntry(Maskable):
     """One attempt to write an object."""
 
-    position: Position = Field(
-        description="The log position of the event that records the write's outcome. If the write was merged from "
-        "another branch, this is the position of the merge event."
-    )
+    position: OutcomePosition
     recorded_at: datetime
     merge: RecordedMerge | None = Field(
         description="The merge that brought the change into this branch, if the change was made on another branch."
     )
-    branch_position: Position = Field(
-        description="If the write was merged from another branch, the position of the write in that branch's "
-        "event log. Otherwise 0."
-    )
+    branch_position: BranchPosition
     outcome: Outcome = Field(
         description="The result of the attempt to write. `unknown` means that the write may or may not have been "
         "applied. If `effect` is set, the result was inferred by reading Infrahub afterwards, and is "
@@ -132,14 +131,14 @@ class HistoryEntry(Maskable):
         description="The log position of the event that records `effect`. The position refers to the log of the "
         "branch on which the write was made."
     )
-    action: Action = Field(description="The type of change. `unlink` means that a linked object was deleted.")
+    action: WriteAction
     run_id: str
     operation_id: str
     ordinal: int
     attempt: int
     source: str
     committer: Principal
-    triggered_by: list[Principal] = Field(default=[], description="Who triggered the scheduled sync behind the run.")
+    triggered_by: Triggerers = Field(default=[])
     actor: str = Field(
         description="The name of the person or program that committed the plan. See `committer` for details."
     )
@@ -157,16 +156,9 @@ class HistoryEntry(Maskable):
     cause: Cause | None = Field(
         description="The object whose write or deletion caused this change as a side effect, if any."
     )
-    found_name: str | None = Field(
-        description="The object's name as read from Infrahub, if it differs from the name in the plan."
-    )
-    source_edits: list[SourceEdit] = Field(
-        default_factory=list,
-        description="Who changed the source row, as reported by the source. The oldest edit is first.",
-    )
-    is_mapping_changed: bool = Field(
-        default=False, description="Whether the mapping had changed since the source's previous run."
-    )
+    found_name: FoundName
+    source_edits: SourceEdits = Field(default_factory=list)
+    is_mapping_changed: IsMappingChanged = False
     changes: dict[str, ValueChange]
 
     def locate_run(self, binding_id: int) -> LoggedRun:
