@@ -42,6 +42,13 @@ class LinkEnds:
         self._reverse_fields[kind, field][peer_kind] = peer_field
         self._reverse_fields[peer_kind, peer_field][kind] = field
 
+    def list_pairs(self) -> list[tuple[str, str, str, str]]:
+        """Return the kind and the field of each end, followed by those of its other end."""
+        pairs = []
+        for (kind, field), reverse_fields in self._reverse_fields.items():
+            pairs += [(kind, field, peer_kind, peer_field) for peer_kind, peer_field in reverse_fields.items()]
+        return pairs
+
     def is_recorded(self, kind: str) -> bool:
         """Return whether the log contains a kind's relationships. Versions up to 0.6.0 did not record them."""
         return bool(self._history.get_relationships(kind))

@@ -421,6 +421,22 @@ class OwnershipQueries:
             versions.append(OwnershipVersion(row["node_id"], row["position"], owned, run))
         return versions
 
+    async def find_unwritten_baselines(
+        self, binding_id: int, until: int, *, link_ends: Sequence[Sequence[str]], renamed_kinds: Collection[str]
+    ) -> set[str]:
+        """Return the nodes with a baseline up to a position that may not come from a write, and all their peers.
+
+        ``link_ends`` is from ``LinkEnds.list_pairs``. The nodes of ``renamed_kinds`` are always included.
+        """
+        rows = await self._session.fetch_all(
+            "unwritten_baselines",
+            binding_id=binding_id,
+            until=until,
+            link_ends=[" ".join(pair) for pair in link_ends],
+            renamed_kinds=list(renamed_kinds),
+        )
+        return {row["node_id"] for row in rows}
+
     async def list_changed_node_ids(self, binding_id: int, after: int, until: int) -> list[str]:
         """Return the nodes whose ownership has changed after one position and up to another."""
         rows = await self._session.fetch_all("nodes_with_changed_ownership", binding_id, after + 1, until)

@@ -130,6 +130,72 @@ select node_id, position, log_id, run_id, ended_at, source, document,
 from version
 order by position, node_id;
 
+-- name: unwritten_baselines
+-- The nodes of a default branch with a baseline that may not come from a write, up to a position. Their peers are listed
+-- too, because a link that was found at one end shows at the other.
+--
+-- A baseline comes from a write if the attempt that has changed it has also written the field, or has created the peer
+-- with the link's other end. Each of the :link_ends is a kind, a field, a peer's kind and its field, with spaces between.
+-- The offsets keep the lookups by key even without statistics, and keep each value from being computed twice.
+with attempt as materialized (
+    -- The writes of a merge have the position of the merge itself.
+    select ended.position, coalesce((
+        select max(start.position) from ledger.event last join ledger.event start using (binding_id, run_id)
+        where (last.binding_id, last.position) = (:binding_id, ended.position) and last.kind <> 'branch.closed'
+          and start.kind in ('run.started', 'run.resumed') and start.position < last.position
+    ), ended.position) as start
+    from (select distinct from_position as position from ledger.ownership where binding_id = :binding_id) ended
+), version as (
+    select o.node_id, o.from_position as position, o.kind, stated.baseline,
+           lag(stated.baseline, 1, '{}') over (partition by o.node_id order by o.from_position) as previous,
+           -- Otherwise the baselines are just what the claims state.
+           o.baseline_overrides::text <> '{}' or strpos(o.claims::text, '"unstated":["') > 0
+               or o.kind = any (:renamed_kinds::text[]) as is_unusual
+    from ledger.ownership o
+    cross join lateral (select o.claims::jsonb as claims offset 0) parsed
+    cross join lateral (
+        select coalesce(jsonb_object_agg(field, value), '{}') as baseline from (
+            select owner.key as field, coalesce(parsed.claims #> array[owner.value, 'links', owner.key],
+                                                parsed.claims #> array[owner.value, 'values', owner.key]) as value
+            from json_each_text(o.owners) owner
+            union all
+            select list.key, jsonb_agg(list.value)
+            from jsonb_path_query(parsed.claims, '$.*.peers') peers, jsonb_each(peers) list
+            where strpos(o.claims::text, '"peers":') > 0
+            group by list.key
+        ) fields
+    ) stated
+    where o.binding_id = :binding_id and o.from_position <= :until
+), unwritten as materialized (
+    select v.node_id
+    from version v join attempt a using (position)
+    where v.is_unusual or v.baseline <> v.previous and exists (
+        select from jsonb_object_keys((v.baseline || v.previous) - array(
+            select field::text from ledger.field_write
+            where binding_id = :binding_id and node_id = v.node_id and action in ('create', 'update')
+              -- The addition keeps the index by position out of this.
+              and position + 0 between a.start and a.position
+        )) as other (field)
+        where v.baseline -> other.field is distinct from v.previous -> other.field and not exists (
+            select
+            from (select * from ledger.field_write
+                  where binding_id = :binding_id and node_id = v.baseline ->> other.field offset 0) w
+            where w.action = 'create' and w.old is null and w.old_peer_ids is null and v.node_id = any (w.peer_ids)
+              and w.position between a.start and a.position
+              and concat_ws(' ', (select kind from ledger.node where binding_id = :binding_id and node_id = v.node_id),
+                            other.field,
+                            (select kind from ledger.node where binding_id = :binding_id and node_id = w.node_id),
+                            w.field) in (select unnest(:link_ends::text[]))
+            offset 0)
+        offset 0)
+)
+select node_id from unwritten
+union
+select unnest(o.peer_ids)
+from (select distinct node_id from unwritten) u
+cross join lateral (
+    select peer_ids from ledger.ownership where binding_id = :binding_id and node_id = u.node_id offset 0) o;
+
 -- name: nodes_with_changed_ownership
 -- The nodes whose ownership has a version that begins or ends from position $2 to $3.
 select node_id from ledger.ownership where binding_id = $1 and from_position between $2 and $3

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal
 
+from ledger.audit.history.found_candidates import FoundCandidates
 from ledger.audit.history.found_lookups import AgreedFields
 from ledger.audit.history.found_values import FoundDeletion, FoundHistory, FoundValue, read_current_found_values
 from ledger.audit.history.written_state import WrittenState, WrittenStateReader
@@ -20,6 +21,8 @@ from ledger.plan.canonical import object_key, same_bytes
 from ledger.plan.describe import SENSITIVE
 from ledger.store.history import Deletion, FieldWrite, Node
 from ledger.store.ledger import Ledger
+
+_NOTHING_FOUND = FoundHistory([], {})
 
 
 @dataclass(slots=True)
@@ -175,7 +178,9 @@ async def get_state(ledger: Ledger, node: Node, at: int, *, with_single_links: b
     ``with_single_links`` adds the single links that were written only from their other end, such as a port's cable.
     """
     reader = await WrittenStateReader.open(ledger, node.binding_id, names_at=at, only=node)
-    [state] = await _read_states(reader, AgreedFields(ledger), [node], at, with_single_links=with_single_links)
+    [state] = await _read_states(
+        reader, AgreedFields(ledger), [node], [node.key], at, with_single_links=with_single_links
+    )
     return state
 
 
@@ -186,9 +191,11 @@ async def list_states(ledger: Ledger, binding_id: int, at: int, *, kind: str | N
     """
     reader = await WrittenStateReader.open(ledger, binding_id, names_at=at)
     agreed = AgreedFields(ledger)
+    candidates = FoundCandidates(ledger, binding_id, at, reader.field_names)
     states = []
     async for nodes in reader.iter_touched_nodes(0, at, kind):
-        states += [state for state in await _read_states(reader, agreed, nodes, at) if state.is_listed]
+        candidate_ids = await candidates.select([node.key for node in nodes])
+        states += [state for state in await _read_states(reader, agreed, nodes, candidate_ids, at) if state.is_listed]
     return sorted(states, key=lambda state: (state.object_key, state.exists))
 
 
@@ -202,24 +209,33 @@ async def list_state_changes(
     earlier, later = sorted((first, second))
     reader = await WrittenStateReader.open(ledger, binding_id, names_at=later)
     agreed = AgreedFields(ledger)
+    candidates = FoundCandidates(ledger, binding_id, later, reader.field_names)
     changes = []
     async for nodes in reader.iter_touched_nodes(earlier, later, kind):
-        first_states = await _read_states(reader, agreed, nodes, first)
-        second_states = await _read_states(reader, agreed, nodes, second)
+        candidate_ids = await candidates.select([node.key for node in nodes])
+        first_states = await _read_states(reader, agreed, nodes, candidate_ids, first)
+        second_states = await _read_states(reader, agreed, nodes, candidate_ids, second)
         pairs = zip(first_states, second_states, strict=True)
         changes += [StateChange(before, after) for before, after in pairs if _are_different(before, after)]
     return sorted(changes, key=lambda change: change.after.object_key)
 
 
 async def _read_states(
-    reader: WrittenStateReader, agreed: AgreedFields, nodes: Sequence[Node], at: int, *, with_single_links: bool = False
+    reader: WrittenStateReader,
+    agreed: AgreedFields,
+    nodes: Sequence[Node],
+    candidate_ids: Sequence[str],
+    at: int,
+    *,
+    with_single_links: bool = False,
 ) -> list[ObjectState]:
+    """Return the state of each node. Only those among ``candidate_ids`` are searched for found values."""
     if not nodes:
         return []
     written = await reader.read_states(nodes, at, with_single_links=with_single_links)
-    node_ids = [node.key for node in nodes]
-    found = await read_current_found_values(reader.ledger, reader.binding_id, node_ids, at, reader.field_names, agreed)
-    return [_add_found(state, found[state.node.key]) for state in written]
+    ledger, binding_id = reader.ledger, reader.binding_id
+    found = await read_current_found_values(ledger, binding_id, candidate_ids, at, reader.field_names, agreed)
+    return [_add_found(state, found.get(state.node.key, _NOTHING_FOUND)) for state in written]
 
 
 def _add_found(written: WrittenState, found: FoundHistory) -> ObjectState:

@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -133,8 +134,8 @@ async def test_state_needs_no_query_for_each_object(net: Network, monkeypatch: p
         assert not (await net.sync()).plan.counts["update"]
         ledger = await net.context.get_ledger()
         queries.clear()
-        with monkeypatch.context() as patch:
-            patch.setattr(Session, "fetch_all", record)
+        with monkeypatch.context() as patches:
+            patches.setattr(Session, "fetch_all", record)
             states = await list_states(ledger, 1, END_OF_LOG)
         assert sum("ends" in state.found for state in states) == max(numbers)
         return len(queries)
@@ -147,6 +148,26 @@ async def test_state_needs_no_query_for_each_object(net: Network, monkeypatch: p
     one_run = await count_queries(1)
     per_run = await count_queries(2) - one_run
     assert await count_queries(3, 4, 5) == one_run + 2 * per_run
+
+
+async def test_state_replays_only_the_objects_with_an_unwritten_baseline(net: Network) -> None:
+    async def list_replayed() -> set[str]:
+        ledger = await net.context.get_ledger()
+        with patch.object(ledger.ownership, "list_versions", wraps=ledger.ownership.list_versions) as list_versions:
+            await list_states(ledger, 1, END_OF_LOG)
+        return {node_id for call in list_versions.call_args_list for node_id in call.args[1]}
+
+    await net.sync()
+    net.rows["sw1"]["note"] = "written"
+    await net.sync()
+    assert await list_replayed() == set()
+
+    edit(net, "sw2", note="both")
+    net.rows["sw2"]["note"] = "both"
+    await net.sync()
+    replayed = await list_replayed()
+    assert net.find("sw2") in replayed
+    assert net.find("sw1") not in replayed
 
 
 async def test_each_found_value_is_on_one_page_even_if_it_was_written_before(lab: Lab) -> None:
