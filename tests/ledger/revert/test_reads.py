@@ -7,8 +7,8 @@ from ledger.infrahub import queries
 from ledger.plan import read_saved_plan
 from ledger.plan.model import NODE_ID
 from producers.planner.result import Plan
-from tests.ledger.revert.lab import RevertLab, list_reasons
 from tests.support.harness.lab import Inventory
+from tests.support.harness.reverts import RevertLab, list_reasons
 
 HOSTS = [f"h{number:02}" for number in range(6)]
 TRACK_RENAMES = {"track_renames": True}
@@ -81,7 +81,8 @@ async def test_object_with_a_namesake_is_named_by_its_id(lab: RevertLab) -> None
     await lab.load("git", {"Host": {"a": {"note": "p"}, "b": {"note": "p"}}})
     run = await lab.load("git", {"Host": {"a": {"note": "q"}, "b": {"note": "p"}}})
     node_id = lab.find("a").id
-    lab.find("b").values["name"] = "a"  # A merge can leave two objects with one key.
+    branch = lab.pipeline.sandbox.store.branches[lab.pipeline.branch]
+    branch.set_values(lab.find("b"), {"name": "a"})  # A merge can leave two objects with one key.
 
     plan = await lab.plan_revert(run)
 

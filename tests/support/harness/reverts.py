@@ -90,7 +90,9 @@ class RevertLab(DocumentLab):
 
 
 def _read_content(plan: Plan) -> dict[str, str]:
-    return {path.name: path.read_text() for path in plan.run_dir.glob("*.jsonl")}
+    content = {path.name: path.read_text() for path in plan.run_dir.glob("plan/*.jsonl")}
+    assert "operations.jsonl" in content
+    return content
 
 
 def list_reasons(run: Plan) -> list[str]:
