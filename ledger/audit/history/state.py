@@ -10,6 +10,7 @@ import dataclasses
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, Literal
 
 from ledger.audit.history.found_candidates import FoundCandidates
@@ -25,7 +26,7 @@ from ledger.store.ledger import Ledger
 _NOTHING_FOUND = FoundHistory([], {})
 
 
-@dataclass(slots=True)
+@dataclass
 class ObjectState(WrittenState):
     """What the ledger knew about one object at a position.
 
@@ -71,7 +72,7 @@ class ObjectState(WrittenState):
         peer_ids = (self.found.get(name) or self.writes[name]).peer_ids
         return None if peer_ids is None else list(peer_ids)
 
-    @property
+    @cached_property
     def object_key(self) -> bytes:
         """The SHA-256 of the kind and the identity."""
         return object_key(self.node.kind, self.identity)
