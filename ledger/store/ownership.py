@@ -465,7 +465,11 @@ class OwnershipQueries:
         touched = set(await self.list_changed_node_ids(binding_id, first - 1, last))
         before = await self.read_at(binding_id, first - 1, touched.union(node_ids))
         after = await self.read_at(binding_id, last, touched.union(node_ids))
-        changed = {node_id for node_id in touched if not same_bytes(_dump(before, node_id), _dump(after, node_id))}
+        changed = set()
+        for node_id in touched:
+            old, new = _dump(before, node_id), _dump(after, node_id)
+            if old != new or not same_bytes(old, new):  # The first test is faster, but takes 1 for True.
+                changed.add(node_id)
         return RunOwnership(before, after, changed)
 
     async def read_field_history(self, binding_id: int, position: int | None = None) -> FieldHistory:
