@@ -1,0 +1,251 @@
+"""Keep a narrow pass from writing what a whole plan would hold.
+
+The two plans of an excerpt see every rule about an object and its peers. The rules in this table also look at unrelated
+objects, so each needs a check. **Nothing makes a new rule of that kind safe by itself.** The test
+``test_narrow_guards.py`` therefore fails until every guard and every input of the planner is assigned to a check.
+
+=================================================  =======================================================
+Rule                                               Check
+=================================================  =======================================================
+Deletes, releases, creates and adoptions           Every row stays in its place, and has the same id and
+                                                   object. Only updates are planned.
+Renames, names that look alike, unique values      No part of any key changes.
+Serial numbers                                     No serial number changes.
+Ports, cables and other ends with a limit          No such link changes.
+Objects that only a link keeps in use              Each peer that comes or goes has a row.
+Mass loss, collapsed and moved values              Fewer than five objects of a kind change, together with
+                                                   those whose change is undecided.
+``more_than``                                      All that waits is in the standing request, which the
+                                                   rule counts separately.
+Rules on fields                                    No protected field changes while a request waits.
+Requests, rejections and keeps of any source       None of them concerns an object of the excerpt.
+Names set by hand, and other doubted matches       The last whole plan had no doubt, and every row of the
+                                                   excerpt has the name of its object.
+Changed settings, and a replaced or restored       The last whole plan had none of them, and the settings
+server                                             are confirmed.
+=================================================  =======================================================
+
+Manual edits, conflicts, reverted changes and the other approval rules need no check. They depend only on the objects of
+the excerpt, and on records that the ledger supplies in full.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+
+from ledger.core.schema import TEMPLATE_FIELD
+from ledger.infrahub.composition import Composition
+from ledger.lifecycle.proposals import Backlog
+from ledger.plan.claims import FoundValues
+from ledger.plan.collisions import CollisionIndex
+from producers.narrow.edits import Edit
+from producers.narrow.errors import require
+from producers.narrow.excerpt import Excerpt
+from producers.narrow.index import Facts
+from producers.planner.decisions import Decisions
+from producers.planner.extract.mapping import CompiledMapping
+from producers.planner.extract.records import SourceRecord
+from producers.planner.extract.source import SourceSide
+from producers.planner.match.serials import is_serial_field
+from producers.planner.model import PlanningContext
+from producers.planner.pipeline import DecidedPlan
+from producers.planner.result import Footprint, Plan
+from producers.planner.run import PlanningRun
+from producers.planner.sync import OpenSync
+from producers.planner.triage.mass_loss import MIN_MASS_LOSS
+from producers.planner.triage.protected_fields import find_protected_changes
+from producers.planner.writes.links import has_limit
+from producers.planner.writes.unique import list_constraints
+from producers.sources.files import FileSource
+
+# When a whole plan is made
+
+
+def is_supported(run: PlanningRun, sync: OpenSync) -> bool:
+    """Return whether a sync can have narrow passes at all."""
+    is_default_branch = run.request.default_reader is None
+    has_known_source = isinstance(sync.source, FileSource) or run.source_cache is not None
+    counts_reads = run.cache_policy is None or run.cache_policy.full_resync_every > 0
+    # The rows of an ``update_only`` entry compete for all objects of their kind, and a nested list can grow in a row.
+    has_plain_entries = not any(entry.update_only or entry.for_each for entry in sync.mapping.entries)
+    return is_default_branch and has_known_source and has_plain_entries and not counts_reads
+
+
+def allows_narrow_passes(context: PlanningContext, extracted: SourceSide, decided: DecidedPlan, plan: Plan) -> bool:
+    """Return False if a whole plan has anything that concerns all rows, or if the next pass must plan in any case."""
+    ledger, sync = context.ledger, context.sync
+    obstacles = [
+        plan.footprint is None,
+        decided.needs_second_pass,
+        decided.matches.doubts,
+        not _waits_only_in_standing_request(ledger.decisions, decided),
+        ledger.deliver != "direct",
+        ledger.decisions.proposal,
+        plan.backlog != Backlog(),
+        ledger.decisions.rejected_matches,
+        ledger.failed_writes,
+        ledger.destination_change,
+        any(issuer != sync.issuer for issuer in context.claims.issuers.values()),
+        sync.waiting,
+        sync.incomplete_read,
+        sync.missing_lists,
+        sync.unreadable_rows,
+        extracted.has_list_filter,
+        extracted.collect_warnings(context.mapping),  # Only all rows together show when such a warning ends.
+    ]
+    return not any(obstacles)
+
+
+def _waits_only_in_standing_request(decisions: Decisions, decided: DecidedPlan) -> bool:
+    """Return whether no waiting change counts towards ``more_than`` together with a new one.
+
+    That is true of the changes of a second request, of a partial request, and of those that are postponed. The writer
+    sees only the new plan, so it would not notice.
+    """
+    held_parts = [part for part in decided.parts if part.holds]
+    if not held_parts:
+        return not decisions.waiting_targets and not decisions.list_waiting_items()
+    standing = decided.waits_for
+    is_only_repeated = [part.duplicate_of for part in held_parts] == [standing]
+    return is_only_repeated and decisions.waiting_targets.keys() == {standing} and not decisions.partial_requests
+
+
+def find_settled_records(decided: DecidedPlan, plan: Plan) -> set[SourceRecord]:
+    """Return the records that equal their objects once a whole plan is applied, with nothing to say about either."""
+    footprint = plan.footprint
+    if footprint is None:
+        return set()
+    node_ids = {line.destination_id for line in decided.unchanged}.union(footprint.updates) - footprint.open_nodes
+
+    matches = decided.matches
+    settled = set()
+    for node_id, row in matches.rows_by_node.items():
+        has_name_of_object = row.source_ref == matches.destination.get_ref(node_id)
+        is_plain = not row.excluded_peers and row.record not in matches.holds.writes
+        if node_id in node_ids and has_name_of_object and is_plain:
+            settled.add(row.record)
+    return settled
+
+
+def find_merged_kinds(extracted: SourceSide, decided: DecidedPlan) -> set[str]:
+    """Return the kinds in which a record was merged into another. The plan does not tell which they are."""
+    planned = {row.record for row in decided.matches.rows}.union(decided.matches.unidentified)
+    return {record.kind for record in extracted.records if record not in planned}
+
+
+def count_undecided(context: PlanningContext, decided: DecidedPlan) -> dict[str, int]:
+    """Return the number of objects with a row whose change is held, rejected or skipped, by kind."""
+    node_ids: set[str | None] = set(_iter_decided_nodes(context.ledger.decisions))
+    for part in decided.parts:
+        if part.holds:
+            node_ids.update(part.content.targets)
+        for line in part.content.lines:
+            if line.disposition in ("held", "rejected", "problem"):
+                node_ids.add(line.destination_id)
+    return Counter(row.kind for node_id, row in decided.matches.rows_by_node.items() if node_id in node_ids)
+
+
+def _iter_decided_nodes(decisions: Decisions) -> Iterator[str]:
+    """Yield the objects that any request, rejection or keep concerns, whichever source it belongs to."""
+    yield from decisions.find_waiting_targets()
+    yield from decisions.find_nodes_requested_by_others()
+    items = [*decisions.list_waiting_items(), *decisions.list_rejected_items(), *decisions.proposed]
+    for item in (*items, *decisions.undecided, *decisions.left_out, *decisions.kept_by_others):
+        yield item.target
+        yield item.recorded_target
+        yield from (removed.id for removed in item.change.cascade)
+
+
+# Before an excerpt is planned
+
+
+def require_plain_edits(mapping: CompiledMapping, facts: Facts, edits: Sequence[Edit]) -> None:
+    """Require that no edit has a field that the planner compares across objects, and that there are only a few."""
+    counts = Counter(edit.kind for edit in edits)
+    for kind, count in counts.items():
+        require(kind not in facts.merged_kinds, f"several rows describe one {kind}")
+        is_few = count + facts.undecided.get(kind, 0) < MIN_MASS_LOSS
+        require(is_few, f"several {kind} objects have a new or an undecided change")
+    for edit in edits:
+        compared = sorted(edit.fields & list_compared_fields(mapping, edit.kind))
+        require(not compared, f"{edit.kind}.{', '.join(compared)} must be compared with other objects")
+
+
+def list_compared_fields(mapping: CompiledMapping, kind: str) -> set[str]:
+    """Return the fields of a kind in which one object's value can matter to an object that it does not link to."""
+    schema, mapped = mapping.schema, mapping.kinds[kind]
+    fields = {TEMPLATE_FIELD, *mapped.identifiers, *mapped.declared_identifiers}
+    fields |= CollisionIndex(schema).list_key_fields(mapped.kind)
+    for constraint in list_constraints(schema, kind):
+        fields.update(constraint.fields)
+    for entry in mapped.entries:
+        fields.update(entry.identifiers)
+        fields.update(field.name for field in entry.fields if field.qualify)
+    for name, attribute in mapped.kind.attributes.items():
+        if attribute.unique or is_serial_field(name):
+            fields.add(name)
+    fields.update(name for name in mapped.peer_kinds if _has_limited_end(mapping, kind, name))
+    return fields
+
+
+def _has_limited_end(mapping: CompiledMapping, kind: str, name: str) -> bool:
+    """Return whether a relationship has the ends of a cable, or its peers need or allow a number of such links."""
+    schema = mapping.schema
+    composition = Composition(schema)
+    if composition.has_cable_ends(kind, name) or name in composition.list_shared_ends(kind):
+        return True
+    for peer_kind in schema.concrete_kinds(schema.kinds[kind].relationships[name].peer):
+        end = mapping.get_reverse(kind, name, peer_kind)
+        if end is not None and (has_limit(end) or not end.optional or end.min_count):
+            return True
+    return False
+
+
+def require_no_decisions(excerpt: Excerpt, decisions: Decisions, footprint: Footprint) -> None:
+    """Require that neither a decision nor the report of the last whole plan concerns any object of the excerpt."""
+    concerned = footprint.open_nodes.union(_iter_decided_nodes(decisions))
+    require(concerned.isdisjoint(excerpt.nodes), "a changed or linked object has a conflict, a request or a decision")
+
+
+# After it is planned
+
+
+def require_plain_updates(
+    context: PlanningContext, decided: DecidedPlan, edits: Sequence[Edit], updates: Mapping[str, FoundValues]
+) -> None:
+    """Require that a plan only writes the edited fields. ``updates`` are those of its footprint."""
+    edited_fields = {edit.new.node_id: edit.fields for edit in edits}
+    [part] = decided.parts
+    for change in part.content.changes:
+        is_update = change.action == "update" and change.target in updates and not change.steps
+        is_unforced = not change.forced and not (change.line and change.line.undone_edits)
+        require(is_update and is_unforced, "a change is not a plain update")
+        written = updates[change.target]
+        fields = {*written.values, *written.links, *written.peers}
+        require(fields <= edited_fields.get(change.target, set()), "an edit affects another field or object")
+        for peer_id in _find_relinked_peers(context, change.target, written):
+            require(peer_id in decided.matches.rows_by_node, "a link to an object without a row changes")
+
+
+def _find_relinked_peers(context: PlanningContext, node_id: str, written: FoundValues) -> set[str]:
+    new_peers = {name: set(peer_ids) for name, peer_ids in written.peers.items()}
+    for name, peer_id in written.links.items():
+        new_peers[name] = set() if peer_id is None else {peer_id}
+    node = context.destination.nodes[node_id]
+    relinked: set[str] = set()
+    for name, peer_ids in new_peers.items():
+        relinked |= peer_ids ^ {pointer.id for pointer in node.get_pointers(name)}
+    return relinked
+
+
+def require_own_allowance(context: PlanningContext, decided: DecidedPlan, decisions: Decisions) -> None:
+    """Require that no waiting change can count towards a rule on a field, together with a change of the plan."""
+    changes = decided.parts[0].content.changes
+    is_protected = any(find_protected_changes(context, changes).values())
+    require(not (is_protected and decisions.waiting), "a protected field changes while a request waits")
+
+
+def require_confirmed_settings(context: PlanningContext, sync: OpenSync) -> None:
+    """Require that the plan confirms no new settings. Only all rows can show that those settings hide none."""
+    ledger = context.ledger
+    is_confirmed = context.sync.fingerprints == ledger.fingerprints and not sync.is_mapping_changed(ledger)
+    require(is_confirmed and ledger.destination_change is None, "the settings are not confirmed yet")
