@@ -54,7 +54,9 @@ def extract_changed_rows(
     extracted = load_source(source, sync.mapping, lambda _: None, lambda *_: None, observers)
     is_readable = not extracted.missing_lists and not extracted.unreadable_rows
     require(is_readable and not extracted.has_list_filter, "a changed row has a problem")
-    require(not extracted.warn_about_values(sync.mapping), "a changed row needs a warning")
+    # A field that these rows lack is left out here. ``find_edits`` requires that they have not lost it.
+    warnings = [*extracted.absent_columns, *extracted.warn_about_values(sync.mapping)]
+    require(not warnings, "a changed row may need a warning")
     return extracted
 
 

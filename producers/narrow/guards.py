@@ -2,28 +2,34 @@
 
 The two plans of an excerpt see every rule about an object and its peers. The rules in this table also look at unrelated
 objects, so each needs a check. **Nothing makes a new rule of that kind safe by itself.** The test
-``test_narrow_guards.py`` therefore fails until every guard and every input of the planner is assigned to a check.
+``test_narrow_guards.py`` therefore fails until every guard and every input of the planner is assigned to a check. It
+cannot see a rule that only skips a row or a link, so consider those too.
 
-=================================================  =======================================================
-Rule                                               Check
-=================================================  =======================================================
-Deletes, releases, creates and adoptions           Every row stays in its place, and has the same id and
-                                                   object. Only updates are planned.
-Renames, names that look alike, unique values      No part of any key changes.
-Serial numbers                                     No serial number changes.
-Ports, cables and other ends with a limit          No such link changes.
-Objects that only a link keeps in use              Each peer that comes or goes has a row.
-Mass loss, collapsed and moved values              Fewer than five objects of a kind change, together with
-                                                   those whose change is undecided.
-``more_than``                                      All that waits is in the standing request, which the
-                                                   rule counts separately.
-Rules on fields                                    No protected field changes while a request waits.
-Requests, rejections and keeps of any source       None of them concerns an object of the excerpt.
-Names set by hand, and other doubted matches       The last whole plan had no doubt, and every row of the
-                                                   excerpt has the name of its object.
-Changed settings, and a replaced or restored       The last whole plan had none of them, and the settings
-server                                             are confirmed.
-=================================================  =======================================================
+====================================  ===========================================  ==============================
+Rule                                  Check                                        Function
+====================================  ===========================================  ==============================
+Creates, adoptions, deletes and       Every row stays in its place, with the same  ``edits.find_edits``,
+releases                              id and object. Only updates are planned.     ``require_plain_updates``
+Renames, names that look alike,       No part of any key changes.                  ``list_compared_fields``
+unique values
+Serial numbers                        No serial number changes.                    ``list_compared_fields``
+Cables, and other ends with a limit   No such link changes.                        ``list_compared_fields``
+Duplicates and ambiguous names        No row changes in a kind that has such       ``require_plain_edits``
+                                      rows, and no link to such a kind.
+Mass loss, collapsed and moved        Fewer than five objects of a kind change,    ``require_plain_edits``
+values                                with those whose change is undecided.
+Objects that a link keeps in use      Each peer that comes or goes has a row.      ``require_plain_updates``
+``more_than``                         Every change that is not applied is in the   ``allows_narrow_passes``
+                                      standing request, or was rejected.
+Rules on fields                       No protected field changes while a request   ``require_own_allowance``
+                                      waits.
+Requests, rejections and keeps of     None concerns an object of the excerpt.      ``require_no_decisions``
+any source
+Names set by hand, and other doubted  The last whole plan had no doubt, and each   ``allows_narrow_passes``,
+matches                               row has the name of its object.              ``find_settled_records``
+Changed settings, a replaced or       The settings are confirmed, and nothing      ``require_confirmed_settings``
+restored server                       needs a repair.
+====================================  ===========================================  ==============================
 
 Manual edits, conflicts, reverted changes and the other approval rules need no check. They depend only on the objects of
 the excerpt, and on records that the ledger supplies in full.
@@ -73,26 +79,19 @@ def is_supported(run: PlanningRun, sync: OpenSync) -> bool:
 def allows_narrow_passes(context: PlanningContext, extracted: SourceSide, decided: DecidedPlan, plan: Plan) -> bool:
     """Return False if a whole plan has anything that concerns all rows, or if the next pass must plan in any case."""
     ledger, sync = context.ledger, context.sync
-    obstacles = [
-        plan.footprint is None,
-        decided.needs_second_pass,
-        decided.matches.doubts,
-        not _waits_only_in_standing_request(ledger.decisions, decided),
-        ledger.deliver != "direct",
-        ledger.decisions.proposal,
-        plan.backlog != Backlog(),
-        ledger.decisions.rejected_matches,
-        ledger.failed_writes,
-        ledger.destination_change,
-        any(issuer != sync.issuer for issuer in context.claims.issuers.values()),
-        sync.waiting,
-        sync.incomplete_read,
-        sync.missing_lists,
-        sync.unreadable_rows,
-        extracted.has_list_filter,
-        extracted.collect_warnings(context.mapping),  # Only all rows together show when such a warning ends.
-    ]
-    return not any(obstacles)
+    must_plan_again = plan.footprint is None or decided.needs_second_pass or ledger.failed_writes
+    is_proposing = ledger.deliver != "direct" or ledger.decisions.proposal or plan.backlog != Backlog()
+    # A doubt holds the changes of a switch's ports, even if the switch itself has no change.
+    doubts_matches = decided.matches.doubts or ledger.decisions.rejected_matches or ledger.destination_change
+    doubts_row_ids = any(issuer != sync.issuer for issuer in context.claims.issuers.values())
+    # The approval rules count these before they are skipped.
+    has_forbidden_deletes = ledger.max_deletes == 0 and decided.removals
+    counts_other_changes = has_forbidden_deletes or not _waits_only_in_standing_request(ledger.decisions, decided)
+    is_incomplete = sync.waiting or sync.incomplete_read or sync.missing_lists or sync.unreadable_rows
+    # Only all rows together show when a warning about a column ends, or whether a filter leads through a list.
+    needs_all_rows = extracted.collect_warnings(context.mapping) or extracted.has_list_filter
+    obstacles = [must_plan_again, is_proposing, doubts_matches, doubts_row_ids, counts_other_changes]
+    return not any([*obstacles, is_incomplete, needs_all_rows])
 
 
 def _waits_only_in_standing_request(decisions: Decisions, decided: DecidedPlan) -> bool:
@@ -126,15 +125,18 @@ def find_settled_records(decided: DecidedPlan, plan: Plan) -> set[SourceRecord]:
     return settled
 
 
-def find_merged_kinds(extracted: SourceSide, decided: DecidedPlan) -> set[str]:
-    """Return the kinds in which a record was merged into another. The plan does not tell which they are."""
-    planned = {row.record for row in decided.matches.rows}.union(decided.matches.unidentified)
+def find_ambiguous_kinds(extracted: SourceSide, decided: DecidedPlan) -> set[str]:
+    """Return the kinds with a record that is merged into another, or has no identity, as a duplicate has none.
+
+    The plan does not tell which other record such a one competes with.
+    """
+    planned = {row.record for row in decided.matches.rows}
     return {record.kind for record in extracted.records if record not in planned}
 
 
 def count_undecided(context: PlanningContext, decided: DecidedPlan) -> dict[str, int]:
     """Return the number of objects with a row whose change is held, rejected or skipped, by kind."""
-    node_ids: set[str | None] = set(_iter_decided_nodes(context.ledger.decisions))
+    node_ids: set[str | None] = set(_iter_nodes_of_decisions(context.ledger.decisions))
     for part in decided.parts:
         if part.holds:
             node_ids.update(part.content.targets)
@@ -144,7 +146,7 @@ def count_undecided(context: PlanningContext, decided: DecidedPlan) -> dict[str,
     return Counter(row.kind for node_id, row in decided.matches.rows_by_node.items() if node_id in node_ids)
 
 
-def _iter_decided_nodes(decisions: Decisions) -> Iterator[str]:
+def _iter_nodes_of_decisions(decisions: Decisions) -> Iterator[str]:
     """Yield the objects that any request, rejection or keep concerns, whichever source it belongs to."""
     yield from decisions.find_waiting_targets()
     yield from decisions.find_nodes_requested_by_others()
@@ -162,10 +164,14 @@ def require_plain_edits(mapping: CompiledMapping, facts: Facts, edits: Sequence[
     """Require that no edit has a field that the planner compares across objects, and that there are only a few."""
     counts = Counter(edit.kind for edit in edits)
     for kind, count in counts.items():
-        require(kind not in facts.merged_kinds, f"several rows describe one {kind}")
         is_few = count + facts.undecided.get(kind, 0) < MIN_MASS_LOSS
         require(is_few, f"several {kind} objects have a new or an undecided change")
     for edit in edits:
+        kinds = {edit.kind}
+        for name in edit.fields:
+            kinds.update(mapping.kinds[edit.kind].peer_kinds.get(name, ()))
+        ambiguous = sorted(kinds & facts.ambiguous_kinds)
+        require(not ambiguous, f"some rows of {', '.join(ambiguous)} have the same name or none")
         compared = sorted(edit.fields & list_compared_fields(mapping, edit.kind))
         require(not compared, f"{edit.kind}.{', '.join(compared)} must be compared with other objects")
 
@@ -202,7 +208,7 @@ def _has_limited_end(mapping: CompiledMapping, kind: str, name: str) -> bool:
 
 def require_no_decisions(excerpt: Excerpt, decisions: Decisions, footprint: Footprint) -> None:
     """Require that neither a decision nor the report of the last whole plan concerns any object of the excerpt."""
-    concerned = footprint.open_nodes.union(_iter_decided_nodes(decisions))
+    concerned = footprint.open_nodes.union(_iter_nodes_of_decisions(decisions))
     require(concerned.isdisjoint(excerpt.nodes), "a changed or linked object has a conflict, a request or a decision")
 
 

@@ -31,7 +31,7 @@ class Facts(BaseModel):
     """What the index knows besides its records and objects.
 
     Attributes:
-        merged_kinds: The kinds of which several rows describe one object.
+        ambiguous_kinds: The kinds in which some rows have the same name, or none.
         undecided: The number of existing objects whose change is held, rejected or skipped, by kind.
         file_revisions: The revision of each endpoint of a source that reads files.
         log_position: How far the change log of NetBox or Nautobot has been read.
@@ -40,7 +40,7 @@ class Facts(BaseModel):
     """
 
     stamp: str = ""
-    merged_kinds: set[str] = set()
+    ambiguous_kinds: set[str] = set()
     undecided: dict[str, int] = {}
     file_revisions: dict[str, str] = {}
     log_position: LogPosition | None = None

@@ -70,6 +70,7 @@ class NarrowPlan:
     """The result of a narrow plan.
 
     Attributes:
+        facts: The facts of the index, at the source's present revision. :meth:`update_index` stores them.
         plan: The saved plan, with the report of the last pass. None if the changed rows need no write.
         updates: What that plan writes, as in ``Footprint``.
     """
@@ -193,9 +194,10 @@ class _NarrowPlanner:
         known = self._index.facts.lost_columns
         found = self._sync.monitor.list_lost_columns()
         require(set(map(_identify, found)) <= set(map(_identify, known)), "a column that is not mapped has a value")
+        # A whole plan forgets what it knew about an endpoint that it reads in full.
         read_in_full = {changed.endpoint for changed in changed_rows if changed.is_read_in_full}
-        is_unread = read_in_full.isdisjoint(column.endpoint for column in known)
-        require(is_unread, "a column that is not mapped has a value")
+        may_end = any(column.endpoint in read_in_full for column in known)
+        require(not may_end, "a column that is not mapped may no longer have a value")
 
     def _read_logged_ids(self) -> dict[str, list[Any]]:
         endpoints = {entry.endpoint for entry in self._sync.mapping.entries}
@@ -258,7 +260,7 @@ class _NarrowPlanner:
         last = self._narrow.last_plan
         updated = plan.counts["update"]
         counts = last.counts | {"create": 0, "update": updated, "none": last.counts["none"] - updated}
-        if last.holds:
+        if last.holds:  # Without a safe plan beside it, the request itself was the report.
             counts["remove"] = 0
         return plan.model_copy(
             update={"counts": counts, "conflicts": last.conflicts, "dispositions": last.dispositions}

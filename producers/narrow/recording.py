@@ -15,7 +15,7 @@ from producers.narrow.encoding import RowHasher, encode_record, format_row, sum_
 from producers.narrow.guards import (
     allows_narrow_passes,
     count_undecided,
-    find_merged_kinds,
+    find_ambiguous_kinds,
     find_settled_records,
     is_supported,
 )
@@ -107,7 +107,7 @@ class IndexRecorder:
     def _collect_facts(self, context: PlanningContext, extracted: SourceSide, decided: DecidedPlan) -> Facts:
         source_cache = self._run.source_cache
         return Facts(
-            merged_kinds=find_merged_kinds(extracted, decided),
+            ambiguous_kinds=find_ambiguous_kinds(extracted, decided),
             undecided=count_undecided(context, decided),
             file_revisions=self._file_revisions,
             log_position=source_cache.position if source_cache else None,

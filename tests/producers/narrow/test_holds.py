@@ -1,5 +1,7 @@
 """A pass never writes what a whole plan would hold, although the evidence is outside the excerpt."""
 
+import pytest
+
 from ledger import PlanOptions
 
 
@@ -205,3 +207,47 @@ async def test_restore_that_undoes_only_the_last_narrow_pass_is_noticed(network)
     network.store.restore(backup)
 
     assert list_causes(await network.edit(3, note="third")) == ["destination_changed"]
+
+
+async def test_restore_that_undoes_only_an_unmapped_field_holds_an_edit(network):
+    await network.settle()
+    network.edit_by_hand("sw5", rack="R1")
+    backup = network.store.back_up()
+    network.edit_by_hand("sw5", rack="R2")
+    await network.settle()
+    network.store.restore(backup)
+
+    result = await network.edit(1, note="new")
+
+    assert list_causes(result) == ["destination_changed"]
+
+
+async def test_link_to_a_name_that_two_rows_have_is_not_written(network):
+    await network.settle()
+    network.sites.append({"id": "second", "name": "ber", "note": "another site"})
+    await network.settle()
+
+    result = await network.edit(1, site="ber")
+
+    assert result.plan.counts["update"] == 0
+
+
+class TestForbiddenDeletes:
+    @pytest.fixture
+    def settings_toml(self, cli):
+        rules = "max_deletes = 0\nrequire_approval = { more_than = 30 }"
+        return f'[[destination]]\nurl = "{cli.sandbox.url}"\n{rules}\n'
+
+    async def test_they_count_towards_more_than(self, network):
+        await network.settle()
+        for number in range(20, 40):
+            network.add_device(number)
+        await network.settle()
+        del network.devices[2:]
+        del network.ports[2:]
+        await network.settle()
+        network.sites[2]["note"] = "new"
+
+        await network.sync()
+
+        assert network.read("leeds") == "old"

@@ -71,10 +71,10 @@ INPUTS_BY_CHECK = {
     },
     AT_REST: {
         "partial_requests", "rejected_matches", "proposal", "proposed", "deliver", "requires_proposal",
-        "failed_writes", "destination_change", "past_writes",
+        "failed_writes", "destination_change", "past_writes", "max_deletes",
     },
     guards.require_confirmed_settings: {"fingerprints", "mapping_version", "mapped_kinds"},
-    ONLY_UPDATES: {"releases", "has_pruning_schedule", "max_deletes"},
+    ONLY_UPDATES: {"releases", "has_pruning_schedule"},
     guards.is_supported: {"list_former_values"},
     IN_THE_EXCERPT: {
         "ledger_id", "position", "revision", "server", "ownership", "unstable_writes", "missed_nodes",

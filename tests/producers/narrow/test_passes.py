@@ -4,6 +4,7 @@ import pytest
 
 from ledger import PlanOptions
 from ledger.app.sync.status import get_sync
+from ledger.review.summary import describe_totals
 from producers.run_directory import ROWCOUNTS_FILE
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.plans.planning import entry, mapped
@@ -24,6 +25,15 @@ async def test_edit_plans_only_its_row_and_what_it_links_to(network):
     assert count_planned_rows(result) == 3  # The port, its device and its site.
     assert result.plan.counts["none"] == 26
     assert not result.plan.manifest.delete_operations_computed
+
+
+async def test_review_of_a_narrow_plan_does_not_count_its_few_unchanged_objects(network):
+    await network.settle()
+    result = await network.edit(1, note="new")
+
+    saved = (await network.app.review(result.plan.run)).plan
+
+    assert describe_totals(saved).endswith(": 1 to update.")
 
 
 async def test_narrow_passes_follow_each_other(network):
@@ -183,3 +193,22 @@ async def test_narrow_run_leaves_the_row_counts_of_the_whole_source(network):
     await network.edit(1, note="new")
 
     assert path.read_bytes() == counts
+
+
+async def test_edit_that_makes_two_duplicates_equal_ends_their_problem(network):
+    await network.settle()
+    network.sites.append({"id": "second", "name": "ber", "note": "new"})
+    assert (await network.settle()).plan.findings
+    network.sites[1]["note"] = "new"
+
+    assert not (await network.sync()).plan.findings
+
+
+async def test_last_row_that_loses_a_filtered_column_is_reported(network):
+    sites, devices, ports = network.entries
+    network.entries = [sites, devices, ports | {"filters": [{"field": "use", "operation": "is_empty"}]}]
+    network.ports[0]["use"] = None
+    assert not (await network.settle()).plan.warnings
+    del network.ports[0]["use"]
+
+    assert (await network.sync()).plan.warnings

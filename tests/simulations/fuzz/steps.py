@@ -407,7 +407,7 @@ def _add_small_edits(rng: random.Random, steps: Sequence[Step]) -> list[Step]:
 
 
 def _invent_small_edits(rng: random.Random, inventories: list[Inventory], numbers: Iterator[int]) -> list[Step]:
-    """Return passes that bring a source to rest, and then edits of its rows, each with a pass. Update the inventories."""
+    """Return passes that bring a source to rest, and edits of its rows with a pass each. Update the inventories."""
     source = rng.choice(SOURCES)
     sync = Step("pass", source=source)
     steps = [sync, sync]
