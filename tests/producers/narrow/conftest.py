@@ -91,9 +91,13 @@ def cli(tmp_path, cli_database):
 
 
 @pytest.fixture
-def settings_toml(cli):
-    rules = '{ deletes = true, more_than = 30, fields."LabDevice.state" = { more_than = 2 } }'
-    return f'[[destination]]\nurl = "{cli.sandbox.url}"\nrequire_approval = {rules}\n'
+def policy():
+    return 'require_approval = { deletes = true, more_than = 30, fields."LabDevice.state" = { more_than = 2 } }'
+
+
+@pytest.fixture
+def settings_toml(cli, policy):
+    return f'[[destination]]\nurl = "{cli.sandbox.url}"\n{policy}\n'
 
 
 @pytest.fixture

@@ -232,22 +232,17 @@ async def test_link_to_a_name_that_two_rows_have_is_not_written(network):
     assert result.plan.counts["update"] == 0
 
 
-class TestForbiddenDeletes:
-    @pytest.fixture
-    def settings_toml(self, cli):
-        rules = "max_deletes = 0\nrequire_approval = { more_than = 30 }"
-        return f'[[destination]]\nurl = "{cli.sandbox.url}"\n{rules}\n'
+@pytest.mark.parametrize("policy", ["max_deletes = 0\nrequire_approval = { more_than = 30 }"], ids=["no deletes"])
+async def test_forbidden_deletes_count_towards_more_than(network):
+    await network.settle()
+    for number in range(20, 40):
+        network.add_device(number)
+    await network.settle()
+    del network.devices[2:]
+    del network.ports[2:]
+    await network.settle()
+    network.sites[2]["note"] = "new"
 
-    async def test_they_count_towards_more_than(self, network):
-        await network.settle()
-        for number in range(20, 40):
-            network.add_device(number)
-        await network.settle()
-        del network.devices[2:]
-        del network.ports[2:]
-        await network.settle()
-        network.sites[2]["note"] = "new"
+    await network.sync()
 
-        await network.sync()
-
-        assert network.read("leeds") == "old"
+    assert network.read("leeds") == "old"
