@@ -42,7 +42,6 @@ from ledger.core.schema import TEMPLATE_FIELD
 from ledger.infrahub.composition import Composition
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.claims import FoundValues
-from ledger.plan.collisions import CollisionIndex
 from producers.narrow.edits import Edit
 from producers.narrow.errors import require
 from producers.narrow.excerpt import Excerpt
@@ -60,7 +59,7 @@ from producers.planner.sync import OpenSync
 from producers.planner.triage.mass_loss import MIN_MASS_LOSS
 from producers.planner.triage.protected_fields import find_protected_changes
 from producers.planner.writes.links import has_limit
-from producers.planner.writes.unique import list_constraints
+from producers.planner.writes.unique import list_unique_fields
 from producers.sources.files import FileSource
 
 # When a whole plan is made
@@ -178,17 +177,13 @@ def require_plain_edits(mapping: CompiledMapping, facts: Facts, edits: Sequence[
 
 def list_compared_fields(mapping: CompiledMapping, kind: str) -> set[str]:
     """Return the fields of a kind in which one object's value can matter to an object that it does not link to."""
-    schema, mapped = mapping.schema, mapping.kinds[kind]
-    fields = {TEMPLATE_FIELD, *mapped.identifiers, *mapped.declared_identifiers}
-    fields |= CollisionIndex(schema).list_key_fields(mapped.kind)
-    for constraint in list_constraints(schema, kind):
-        fields.update(constraint.fields)
+    mapped = mapping.kinds[kind]
+    fields = list_unique_fields(mapping.schema, kind)
+    fields.update([TEMPLATE_FIELD], mapped.identifiers, mapped.declared_identifiers)
     for entry in mapped.entries:
         fields.update(entry.identifiers)
         fields.update(field.name for field in entry.fields if field.qualify)
-    for name, attribute in mapped.kind.attributes.items():
-        if attribute.unique or is_serial_field(name):
-            fields.add(name)
+    fields.update(name for name in mapped.kind.attributes if is_serial_field(name))
     fields.update(name for name in mapped.peer_kinds if _has_limited_end(mapping, kind, name))
     return fields
 
