@@ -11,6 +11,7 @@ from producers.narrow.errors import WholePlanRequiredError, require
 from producers.narrow.index import Index, StoredRecord
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.source import SourceSide, load_source
+from producers.planner.match.references import fill_default_namespace
 from producers.planner.sync import OpenSync
 from producers.sources import Source
 from producers.sources.context import RowObserver
@@ -75,6 +76,7 @@ def find_edits(sync: OpenSync, index: Index, changed: Sequence[ChangedRows], ext
         if old is None or old.exclusions != exclusions.get(record.position, 0):
             raise WholePlanRequiredError("a filter selects other rows")
         require(old.row_id == record.row_id, "a row has another id")
+        fill_default_namespace(sync.mapping.schema, record, index.facts.default_namespace)
         if edit := _compare(old, record):
             edits.append(edit)
     require(not stored, "a filter selects other rows")

@@ -22,9 +22,8 @@ from ledger.infrahub.listings import Listing
 from ledger.infrahub.nodes import ObservedObject
 from producers.narrow.errors import require
 from producers.planner.extract.cache import decode_object, encode_object
+from producers.run_directory import INDEX_FILE
 from producers.sources.cache import EndpointShape, LogPosition, LostColumn
-
-INDEX_FILE = "index.sqlite"
 
 
 class Facts(BaseModel):
@@ -33,6 +32,7 @@ class Facts(BaseModel):
     Attributes:
         ambiguous_kinds: The kinds in which some rows have the same name, or none.
         undecided: The number of existing objects whose change is held, rejected or skipped, by kind.
+        default_namespace: The name that the planner has given to each null namespace.
         file_revisions: The revision of each endpoint of a source that reads files.
         log_position: How far the change log of NetBox or Nautobot has been read.
         shapes: The shape of each endpoint of such a source.
@@ -42,6 +42,7 @@ class Facts(BaseModel):
     stamp: str = ""
     ambiguous_kinds: set[str] = set()
     undecided: dict[str, int] = {}
+    default_namespace: str | None = None
     file_revisions: dict[str, str] = {}
     log_position: LogPosition | None = None
     shapes: dict[str, EndpointShape] = {}
@@ -57,7 +58,8 @@ class StoredRecord(NamedTuple):
         node_id: The object that it describes.
         is_settled: Whether that plan has left the object equal to the record, and had nothing to say about either.
         exclusions: A checksum of what the other entries of the endpoint have excluded from the same row.
-        document: Its other attributes. None if it has an error, or a value that is withheld.
+        document: Its other attributes, as planned. If the plan has qualified its name, the row therefore seems to be
+            renamed whenever it changes. None if it has an error, or a value that is withheld.
     """
 
     entry: int

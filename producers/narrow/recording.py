@@ -24,6 +24,7 @@ from producers.planner.extract.cache import CachedObjects
 from producers.planner.extract.records import SourceRecord
 from producers.planner.extract.source import SourceSide
 from producers.planner.match.peers import format_unique_id
+from producers.planner.match.references import name_default_namespace
 from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.result import Plan
@@ -109,6 +110,7 @@ class IndexRecorder:
         return Facts(
             ambiguous_kinds=find_ambiguous_kinds(extracted, decided),
             undecided=count_undecided(context, decided),
+            default_namespace=name_default_namespace(context),
             file_revisions=self._file_revisions,
             log_position=source_cache.position if source_cache else None,
             shapes={endpoint: noted.shape for endpoint, noted in self._endpoints.items()},

@@ -3,7 +3,7 @@
 import pytest
 
 from ledger import Application, PlanOptions
-from producers.narrow.index import INDEX_FILE
+from producers.run_directory import INDEX_FILE
 from tests.support.harness.cli import TOKEN, CommandLine
 from tests.support.harness.lab import BY_NAME, NAME
 from tests.support.plans.planning import entry, mapped, write_config

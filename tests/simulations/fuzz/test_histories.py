@@ -74,6 +74,13 @@ async def test_narrow_passes_between_random_edits_equal_whole_ones(campaign: Cam
 
 
 @pytest.mark.slow
+async def test_address_in_the_default_namespace_moves_to_another_port_in_a_narrow_pass(campaign: Campaign) -> None:
+    result = await campaign.run(parse_steps("pass east; move_address 100 15 12; pass east"))
+    assert result.failures == []
+    assert result.situations["narrow"] == 1
+
+
+@pytest.mark.slow
 async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campaign: Campaign) -> None:
     steps = parse_steps("delete 100 10; pass east; reject; delete 200 7; pass east; approve")
     # The rejection is lost, so the switch goes with the tag.
