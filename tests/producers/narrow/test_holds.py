@@ -50,7 +50,10 @@ async def test_rename_to_a_name_that_looks_like_another_is_held(network):
 async def test_unique_value_of_another_object_is_a_problem(network):
     await network.settle()
 
-    assert (await network.edit(1, asset_tag="A2")).plan.findings
+    result = await network.edit(1, asset_tag="A2")
+
+    assert result.plan.findings
+    assert result.outcome == "unchanged"
 
 
 async def test_serial_number_of_another_object_is_doubted(network):
