@@ -287,7 +287,8 @@ class OwnershipQueries:
         if not plans:
             return []
         former_nodes = []
-        for batch in batched([name for name in names if name.members], _NAMES_PER_QUERY, strict=False):
+        names_with_members = [name for name in names if name.members]
+        for batch in batched(names_with_members, _NAMES_PER_QUERY, strict=False):
             rows = await self._session.fetch_all("former_nodes", binding_ids, sources, json.dumps(batch))
             former_nodes += [FormerNode(*row) for row in rows]
         search = PlanSearch(names, former_nodes)
