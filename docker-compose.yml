@@ -30,7 +30,7 @@
 #
 # The profile "infrahub" starts a real Infrahub for tests. See docs/development/live-infrahub.md.
 x-ledger: &ledger
-  image: apply-ledger:1.0.0rc4
+  image: apply-ledger:1.0.0rc5
   pull_policy: never # "migrate" builds it
   environment: &ledger-environment
     # The driver reads PGPASSWORD, so the password needs no URL encoding.
