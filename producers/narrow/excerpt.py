@@ -44,9 +44,9 @@ class Excerpt:
 
 
 def collect_excerpt(index: Index, mapping: CompiledMapping, edits: Sequence[Edit]) -> Excerpt:
-    """Return the excerpt of some edits, which has both their old and their new peers. All records must be settled."""
+    """Return the excerpt of some edits that change no link. All records must be settled."""
     excerpt = Excerpt(mapping)
-    records = [record for edit in edits for record in (edit.old, edit.new)]
+    records = [edit.old for edit in edits]
     node_ids: set[str] = set()
     while records or node_ids:
         for record in records:

@@ -13,12 +13,11 @@ releases                              id and object. Only updates are planned.  
 Renames, names that look alike,       No part of any key changes.                  ``list_compared_fields``
 unique values
 Serial numbers                        No serial number changes.                    ``list_compared_fields``
-Cables, and other ends with a limit   No such link changes.                        ``list_compared_fields``
-Duplicates and ambiguous names        No row changes in a kind that has such       ``require_plain_edits``
-                                      rows, and no link to such a kind.
+Cables, ambiguous references, and     No link changes.                             ``list_compared_fields``
+objects that a link keeps in use
+Duplicates and missing names          No row changes in a kind that has such rows. ``require_plain_edits``
 Mass loss, collapsed and moved        Fewer than five objects of a kind change,    ``require_plain_edits``
 values                                with those whose change is undecided.
-Objects that a link keeps in use      Each peer that comes or goes has a row.      ``require_plain_updates``
 ``more_than``                         Every change that is not applied is in the   ``allows_narrow_passes``
                                       standing request, or was rejected.
 Rules on fields                       No protected field changes while a request   ``require_own_allowance``
@@ -39,7 +38,6 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from ledger.core.schema import TEMPLATE_FIELD
-from ledger.infrahub.composition import Composition
 from ledger.lifecycle.proposals import Backlog
 from ledger.plan.claims import FoundValues
 from producers.narrow.edits import Edit
@@ -58,7 +56,6 @@ from producers.planner.run import PlanningRun
 from producers.planner.sync import OpenSync
 from producers.planner.triage.mass_loss import MIN_MASS_LOSS
 from producers.planner.triage.protected_fields import find_protected_changes
-from producers.planner.writes.links import has_limit
 from producers.planner.writes.unique import list_unique_fields
 from producers.sources.files import FileSource
 
@@ -166,39 +163,25 @@ def require_plain_edits(mapping: CompiledMapping, facts: Facts, edits: Sequence[
         is_few = count + facts.undecided.get(kind, 0) < MIN_MASS_LOSS
         require(is_few, f"several {kind} objects have a new or an undecided change")
     for edit in edits:
-        kinds = {edit.kind}
-        for name in edit.fields:
-            kinds.update(mapping.kinds[edit.kind].peer_kinds.get(name, ()))
-        ambiguous = sorted(kinds & facts.ambiguous_kinds)
-        require(not ambiguous, f"some rows of {', '.join(ambiguous)} have the same name or none")
+        require(edit.kind not in facts.ambiguous_kinds, f"some rows of {edit.kind} have the same name or none")
         compared = sorted(edit.fields & list_compared_fields(mapping, edit.kind))
         require(not compared, f"{edit.kind}.{', '.join(compared)} must be compared with other objects")
 
 
 def list_compared_fields(mapping: CompiledMapping, kind: str) -> set[str]:
-    """Return the fields of a kind in which one object's value can matter to an object that it does not link to."""
+    """Return the fields of a kind whose change can depend on objects outside the excerpt.
+
+    Every relationship is among them. Whether a link may be written depends on its peer's namesakes, on the other links
+    of that peer, and on a former peer that a person has unlinked.
+    """
     mapped = mapping.kinds[kind]
     fields = list_unique_fields(mapping.schema, kind)
-    fields.update([TEMPLATE_FIELD], mapped.identifiers, mapped.declared_identifiers)
+    fields.update([TEMPLATE_FIELD], mapped.peer_kinds, mapped.identifiers, mapped.declared_identifiers)
     for entry in mapped.entries:
         fields.update(entry.identifiers)
         fields.update(field.name for field in entry.fields if field.qualify)
     fields.update(name for name in mapped.kind.attributes if is_serial_field(name))
-    fields.update(name for name in mapped.peer_kinds if _has_limited_end(mapping, kind, name))
     return fields
-
-
-def _has_limited_end(mapping: CompiledMapping, kind: str, name: str) -> bool:
-    """Return whether a relationship has the ends of a cable, or its peers need or allow a number of such links."""
-    schema = mapping.schema
-    composition = Composition(schema)
-    if composition.has_cable_ends(kind, name) or name in composition.list_shared_ends(kind):
-        return True
-    for peer_kind in schema.concrete_kinds(schema.kinds[kind].relationships[name].peer):
-        end = mapping.get_reverse(kind, name, peer_kind)
-        if end is not None and (has_limit(end) or not end.optional or end.min_count):
-            return True
-    return False
 
 
 def require_no_decisions(excerpt: Excerpt, decisions: Decisions, footprint: Footprint) -> None:
@@ -210,9 +193,7 @@ def require_no_decisions(excerpt: Excerpt, decisions: Decisions, footprint: Foot
 # After it is planned
 
 
-def require_plain_updates(
-    context: PlanningContext, decided: DecidedPlan, edits: Sequence[Edit], updates: Mapping[str, FoundValues]
-) -> None:
+def require_plain_updates(decided: DecidedPlan, edits: Sequence[Edit], updates: Mapping[str, FoundValues]) -> None:
     """Require that a plan only writes the edited fields. ``updates`` are those of its footprint."""
     edited_fields = {edit.new.node_id: edit.fields for edit in edits}
     [part] = decided.parts
@@ -223,19 +204,6 @@ def require_plain_updates(
         written = updates[change.target]
         fields = {*written.values, *written.links, *written.peers}
         require(fields <= edited_fields.get(change.target, set()), "an edit affects another field or object")
-        for peer_id in _find_relinked_peers(context, change.target, written):
-            require(peer_id in decided.matches.rows_by_node, "a link to an object without a row changes")
-
-
-def _find_relinked_peers(context: PlanningContext, node_id: str, written: FoundValues) -> set[str]:
-    new_peers = {name: set(peer_ids) for name, peer_ids in written.peers.items()}
-    for name, peer_id in written.links.items():
-        new_peers[name] = set() if peer_id is None else {peer_id}
-    node = context.destination.nodes[node_id]
-    relinked: set[str] = set()
-    for name, peer_ids in new_peers.items():
-        relinked |= peer_ids ^ {pointer.id for pointer in node.get_pointers(name)}
-    return relinked
 
 
 def require_own_allowance(context: PlanningContext, decided: DecidedPlan, decisions: Decisions) -> None:

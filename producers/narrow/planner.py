@@ -161,7 +161,7 @@ class _NarrowPlanner:
             snapshots.add_source_records(new_records)
             decided = await self._plan_twice(context, excerpt.build_records(), new_records)
             result.updates = self._predict_updates(context, decided)
-            guards.require_plain_updates(context, decided, edits, result.updates)
+            guards.require_plain_updates(decided, edits, result.updates)
             guards.require_own_allowance(context, decided, decisions)
             source_snapshot = await in_thread(snapshots.close)
 

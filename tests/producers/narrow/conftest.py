@@ -78,15 +78,24 @@ class Network:
 
 
 @pytest.fixture
-def cli(tmp_path, cli_database):
+def site_peer():
+    """Return the kind of a device's site. A ``LabPlace`` is a site or a room."""
+    return "LabSite"
+
+
+@pytest.fixture
+def cli(tmp_path, cli_database, site_peer):
     texts = [attribute(name) for name in ("serial", "note", "state", "rack")]
     attributes = [NAME, attribute("asset_tag", unique=True), *texts]
-    device = kind("Device", attributes, [relationship("site", "LabSite", "site")], hfid=BY_NAME)
+    device = kind("Device", attributes, [relationship("site", site_peer, "site")], hfid=BY_NAME)
     port_key = ["device__name__value", "name__value"]
     parent = relationship("device", "LabDevice", "ports", optional=False)
     port = kind("Port", [attribute("name", optional=False), attribute("note")], [parent], hfid=port_key)
-    nodes = [kind("Site", [NAME, attribute("note")], hfid=BY_NAME), device, port]
-    with RunningSandbox({"main": "narrow", "nodes": nodes, "generics": []}, token=TOKEN) as sandbox:
+    places = [kind(name, [NAME, attribute("note")], hfid=BY_NAME, generics=["LabPlace"]) for name in ("Site", "Room")]
+    place = kind("Place", [attribute("name", optional=False)]) | {"used_by": ["LabSite", "LabRoom"]}
+    del place["inherit_from"]
+    schema = {"main": "narrow", "nodes": [*places, device, port], "generics": [place]}
+    with RunningSandbox(schema, token=TOKEN) as sandbox:
         yield CommandLine(tmp_path, sandbox, "main", cli_database)
 
 

@@ -3,6 +3,7 @@
 import pytest
 
 from ledger import PlanOptions
+from tests.support.plans.planning import mapped
 
 
 def list_causes(result):
@@ -108,7 +109,7 @@ async def test_edit_that_was_kept_for_another_source_stays(network):
     await network.app.reject((await network.sync("other")).held_run.run_id, reason="The edit stays")
     await network.settle()
 
-    result = await network.edit(1, site="ber")
+    result = await network.edit(1, state="down")
 
     assert not network.is_narrow(result)
     assert network.read("sw1") == "typed"
@@ -233,6 +234,27 @@ async def test_link_to_a_name_that_two_rows_have_is_not_written(network):
     result = await network.edit(1, site="ber")
 
     assert result.plan.counts["update"] == 0
+
+
+@pytest.mark.parametrize("site_peer", ["LabPlace"])
+async def test_link_by_id_to_a_name_that_two_kinds_have_is_not_written(network):
+    sites, devices, ports = network.entries
+    is_room = {"field": "note", "operation": "==", "value": "room"}
+    network.entries = [
+        sites | {"filters": [is_room | {"operation": "!="}]},
+        sites | {"name": "LabRoom", "filters": [is_room]},
+        devices | {"fields": [mapped("name"), mapped("asset_tag"), mapped("site", reference="LabPlace")]},
+        ports,
+    ]
+    network.sites.append({"id": "room", "name": "ber", "note": "room"})
+    for row in network.devices:
+        row["site"] = {"id": "ams"}
+    await network.settle()
+
+    result = await network.edit(1, site={"id": "ber"})
+
+    assert result.plan.counts["update"] == 0
+    assert [problem.code for problem in result.plan.findings] == ["UnresolvedReferenceError"]
 
 
 @pytest.mark.parametrize("policy", ["max_deletes = 0\nrequire_approval = { more_than = 30 }"], ids=["no deletes"])

@@ -72,11 +72,13 @@ async def test_logged_edit_fetches_one_row_and_names_its_author(sync, network):
     assert [edit.user for edit in change.line.source_edits] == ["ada"]
 
 
-async def test_link_by_id_moves_to_a_row_outside_the_old_excerpt(sync, network):
+async def test_changed_link_is_planned_with_all_others(sync, network):
     sync.edit_device(3, site=sync.sites[1])
 
-    assert network.is_narrow(await sync.run())
-    assert (await sync.run()).shortcut
+    result = await sync.run()
+
+    assert not network.is_narrow(result)
+    assert result.plan.counts["update"] == 1
 
 
 async def test_edit_of_an_embedded_object_reaches_the_rows_that_have_embedded_it_since(sync, network):

@@ -22,7 +22,7 @@ ONLY_UPDATES = (find_edits, guards.require_plain_updates)
 """A narrow plan neither creates, deletes, releases nor adopts."""
 
 SAME_KEYS = guards.list_compared_fields
-"""No key, serial number or limited link changes."""
+"""No key, serial number or link changes."""
 
 FEW_EDITS = guards.require_plain_edits
 AT_REST = guards.allows_narrow_passes

@@ -40,7 +40,7 @@ async def test_narrow_passes_follow_each_other(network):
     await network.settle()
 
     first = await network.edit(1, note="first")
-    second = await network.edit(1, note="second", site="ber")
+    second = await network.edit(1, note="second", state="down")
     third = await network.edit(2, note=None)
     idle = await network.sync()
 
