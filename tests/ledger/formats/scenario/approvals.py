@@ -132,3 +132,19 @@ def approve_suspected_rename(cli: CommandLine) -> None:
     write_sheet("spare1")
     held = cli.read(ExitCode.APPROVAL_MISSING, *sync)
     cli.expect(ExitCode.DONE, "approve", held["run"]["run_id"], "--reason", "the same switch")
+
+
+def exceed_allowance_of_field(cli: CommandLine) -> None:
+    """Change a protected field within its allowance, and then beyond it. The first start has ``unapproved``."""
+
+    def sync(code: int, *owners: str) -> None:
+        rows = [{"id": number, "name": f"spine-{number}", "owner": owner} for number, owner in enumerate(owners)]
+        mapping = [entry("LabDevice", "spines", ["name"], mapped("name"), mapped("owner"))]
+        write_config(cli.folder, {"spines": rows}, mapping, name="spines", destination=DESTINATION, track_renames=True)
+        cli.expect(code, "sync", "--config-file", "spines.yml", "--yes")
+
+    cli.declare('require_approval = { deletes = true, fields."LabDevice.owner" = { more_than = 1 } }')
+    sync(ExitCode.DONE, "noc", "noc")
+    sync(ExitCode.DONE, "security", "noc")
+    sync(ExitCode.APPROVAL_MISSING, "security", "security")
+    cli.expect(ExitCode.DONE, "approve", find_waiting_run(cli), "--reason", "both were handed over")

@@ -13,7 +13,7 @@ _ATTRIBUTES = [
 _PARENT = relationship("parent", "LabTag", "parent", max_count=1, direction="outbound")
 _TAG = kind("Tag", _ATTRIBUTES, [_PARENT], hfid=["name__value"]) | {"id": "tag"}
 _DEVICE_PORTS = relationship("ports", "LabPort", "ports", kind="Component", cardinality="many", on_delete="cascade")
-_DEVICE = kind("Device", _ATTRIBUTES, [_DEVICE_PORTS], hfid=["name__value"])
+_DEVICE = kind("Device", [*_ATTRIBUTES, attribute("serial")], [_DEVICE_PORTS], hfid=["name__value"])
 _PORT_DEVICE = relationship("device", "LabDevice", "ports", kind="Parent", optional=False, min_count=1, max_count=1)
 _PORT = kind("Port", [attribute("name", optional=False)], [_PORT_DEVICE], constraints=[["device", "name__value"]])
 SCHEMA = {"main": "formats", "nodes": [_TAG, _DEVICE, _PORT], "generics": []}

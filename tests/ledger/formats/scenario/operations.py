@@ -10,6 +10,7 @@ from ledger.app.settings import NotificationSettings, load_settings
 from ledger.app.worker.notifications.notifier import Notifier
 from ledger.app.worker.scheduler import MAX_LEASE_TTL, PassEnd, run_pass
 from ledger.core.exit_codes import ExitCode
+from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.ledger.formats.scenario.lab import write_source, write_tags
 from tests.support.harness.cli import CommandLine, reviewed
 from tests.support.ledgers.backups import Backup
@@ -98,3 +99,10 @@ def lose_events(cli: CommandLine, admin_dsn: str) -> None:
     cli.expect(ExitCode.DONE, "commit", *reviewed(planned))
     asyncio.run(backup.restore())
     cli.expect(ExitCode.DONE, "accept-loss", "--yes", "--reason", "restored from a backup")
+
+
+def lose_destination(cli: CommandLine) -> None:
+    """Sync while Infrahub does not answer. ``ledger.outage`` keeps its row, unless a later step reaches Infrahub."""
+    config_file = write_tags(cli, "desks", {"desk-1": "unreachable"})
+    cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, operation="any", count=None))
+    cli.expect(ExitCode.BUSY, "sync", "--config-file", config_file, "--yes")
