@@ -37,10 +37,10 @@ def get_sql_dir() -> Path:
 
 
 @cache
-def load_queries(folder: str = "queries") -> Mapping[str, str]:
-    """Return the text of every query in a folder of ``sql``, by name."""
+def load_queries() -> Mapping[str, str]:
+    """Return the text of every query, by name."""
     queries: dict[str, str] = {}
-    for path in sorted((get_sql_dir() / folder).glob("*.sql")):
+    for path in sorted((get_sql_dir() / "queries").glob("*.sql")):
         _preamble, *parts = _QUERY_HEADER.split(path.read_text(encoding="utf-8"))
         for name, text in zip(parts[::2], parts[1::2], strict=True):
             if name in queries:

@@ -15,12 +15,14 @@ needs none either, because that end is read, and shows who holds it.
 """
 
 from collections import defaultdict
-from functools import cache, partial
+from functools import cache
 
 from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import DeleteGraph, iter_links
 from ledger.infrahub.nodes import PeerPointer, is_readable
-from producers.planner.writes.unique import list_unique_fields
+from ledger.plan.keys import get_candidate_keys
+from producers.planner.extract.mapping import find_naming_fields
+from producers.planner.writes.unique import list_constraints
 from producers.revert.model import ChangedLinks, RunChanges, list_ends
 from producers.revert.ownership import OwnershipHistory
 
@@ -62,7 +64,16 @@ def _list_changed_fields(changes: RunChanges, links: ChangedLinks, node: PeerPoi
 
 
 def _changes_unique_field(changes: RunChanges, links: ChangedLinks, schema: DestinationSchema) -> bool:
-    collect_unique_fields = cache(partial(list_unique_fields, schema))
+    @cache
+    def collect_unique_fields(kind_name: str) -> set[str]:
+        kind = schema.kinds[kind_name]
+        names = set(find_naming_fields(kind))
+        for key in get_candidate_keys(kind):
+            names.update(path.field for path in key)
+        for constraint in list_constraints(schema, kind_name):
+            names.update(constraint.fields)
+        return names
+
     # The revert deletes a created object or leaves it alone, but never writes to it.
     for node in {*changes.identities, *links.relationships} - changes.created:
         if schema.node(node.kind) is None:

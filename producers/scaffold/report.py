@@ -237,7 +237,7 @@ def build_report(
     ``reasons`` says why endpoints have no entry, where known. ``schema_advice`` has the next steps for unknown choices.
     """
     with _open_temporary_snapshots(mapping) as snapshots:
-        extracted = load_source(_InventorySource(inventory), mapping, snapshots.add_source_records, _ignore_progress)
+        extracted = load_source(_InventorySource(inventory), mapping, snapshots, _ignore_progress)
     records = extracted.records
     sync = SyncContext(
         ignore_unclaimed=True,

@@ -22,7 +22,7 @@ from itertools import combinations
 from typing import NamedTuple
 
 from ledger.core.errors import ApplyLedgerError
-from ledger.core.schema import NAMESPACE_FIELD, TEMPLATE_FIELD, DestinationSchema
+from ledger.core.schema import NAMESPACE_FIELD, TEMPLATE_FIELD
 from ledger.infrahub.composition import Composition
 from ledger.plan.dispositions import Disposition
 from ledger.plan.model import NODE_ID
@@ -70,9 +70,8 @@ class SourceRows:
 def resolve_references(context: PlanningContext, records: Sequence[SourceRecord], problems: Problems) -> SourceRows:
     """Return a row for each record that has a complete identity, and add the errors of all records to ``problems``."""
     context.progress("resolving references", 0, len(records))
-    default_namespace = name_default_namespace(context)
     for record in records:
-        fill_default_namespace(context.schema, record, default_namespace)
+        _fill_default_namespace(context, record)
     index = PeerIndex(context, records)
     finder = NodeFinder(context, index, problems)
     enrichment = finder.find_all()
@@ -116,22 +115,16 @@ def resolve_references(context: PlanningContext, records: Sequence[SourceRecord]
     )
 
 
-def name_default_namespace(context: PlanningContext) -> str | None:
-    """Return the text by which a reference names the default namespace, if that was read."""
+def _fill_default_namespace(context: PlanningContext, record: SourceRecord) -> None:
+    """Put an address or prefix whose namespace is null into the default one, as Infrahub would."""
+    if NAMESPACE_FIELD not in record.null_references or not has_namespace(context.schema.kinds[record.kind]):
+        return
     namespace = context.destination.default_namespace
     if namespace is None or namespace.identity is None:
-        return None
-    return format_unique_id(context.mapping, namespace.kind, namespace.identity)
-
-
-def fill_default_namespace(schema: DestinationSchema, record: SourceRecord, namespace: str | None) -> None:
-    """Put an address or prefix whose namespace is null into the default one, as Infrahub would."""
-    if namespace is None or NAMESPACE_FIELD not in record.null_references:
         return
-    if not has_namespace(schema.kinds[record.kind]):
-        return
+    reference = UniqueId(format_unique_id(context.mapping, namespace.kind, namespace.identity))
     # Change the record in place, because the report of ``init`` looks up problems by the original records.
-    record.references = {**record.references, NAMESPACE_FIELD: (UniqueId(namespace),)}
+    record.references = {**record.references, NAMESPACE_FIELD: (reference,)}
     record.null_references -= {NAMESPACE_FIELD}
 
 

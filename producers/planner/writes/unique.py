@@ -15,10 +15,7 @@ from typing import NamedTuple
 
 from ledger.core.schema import DestinationSchema
 from ledger.plan.canonical import canonical_json_text
-from ledger.plan.collisions import CollisionIndex
-from ledger.plan.keys import get_candidate_keys
 from producers.planner.extract.destination import DestinationSide
-from producers.planner.extract.mapping import find_naming_fields
 from producers.planner.model import Draft, ObjectId, encode_node_field, encode_peer_ids
 
 _NO_VALUE = encode_peer_ids(())
@@ -52,18 +49,6 @@ def list_constraints(schema: DestinationSchema, name: str) -> list[Constraint]:
         if fields:
             constraints.add(Constraint(scope, tuple(fields)))
     return sorted(constraints)
-
-
-def list_unique_fields(schema: DestinationSchema, name: str) -> set[str]:
-    """Return the fields of a kind in which a new value can collide with another object's, or can change a name."""
-    kind = schema.kinds[name]
-    fields = set(find_naming_fields(kind)) | CollisionIndex(schema).list_key_fields(kind)
-    for key in get_candidate_keys(kind):
-        fields.update(path.field for path in key)
-    for constraint in list_constraints(schema, name):
-        fields.update(constraint.fields)
-    fields.update(attribute.name for attribute in kind.attributes.values() if attribute.unique)
-    return fields
 
 
 class UniqueValues:

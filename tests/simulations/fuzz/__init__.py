@@ -22,9 +22,6 @@ its parts. The rest are ordinary days, of which 1, 9, 17 and so on have an appro
 seed, the person may answer only one of a source's requests. Apart from the approval rules and ``max_deletes``, the
 syncs have the default settings.
 
-From seed 10,000 on, each evening is followed by small edits with a pass each. Many of those passes plan only the
-changed rows. In all histories, each such pass is compared with a whole plan.
-
 * ``inventory`` has the rows of a site, and the edits that people make to them.
 * ``manual_edits`` has the edits that people make in Infrahub instead.
 * ``nodes`` has what Infrahub holds, in forms that can be compared with the rows.

@@ -46,7 +46,6 @@ from tests.simulations.fuzz.steps import (
     select_site,
 )
 from tests.simulations.fuzz.trial import Trial
-from tests.support.narrow_oracle import compare_narrow_passes
 
 
 @dataclass
@@ -82,14 +81,11 @@ class Campaign(ExitStack):
         checks = Checks(installation.first_rows, **rules._asdict())
         async with installation.open_copy(rules) as context:
             trial = Trial(installation, context, checks, log)
-            with compare_narrow_passes() as comparison:
-                try:
-                    await trial.run(steps)
-                except Exception as error:  # noqa: BLE001 - It is shrunk like any other failure.
-                    checks.fail(f"nothing raises {type(error).__name__}", traceback.format_exc(limit=-3))
-        for difference in comparison.differences:
-            checks.fail("a narrow pass equals a whole one", difference)
-        return Result(list(checks.failures.values()), trial.situations + comparison.outcomes, checks.allowances)
+            try:
+                await trial.run(steps)
+            except Exception as error:  # noqa: BLE001 - It is shrunk like any other failure.
+                checks.fail(f"nothing raises {type(error).__name__}", traceback.format_exc(limit=-3))
+        return Result(list(checks.failures.values()), trial.situations, checks.allowances)
 
     async def shrink(self, steps: Sequence[Step], failure: Failure) -> list[Step] | None:
         """Return the steps of one site that the failure needs, or None if no site fails in that way alone."""

@@ -40,7 +40,7 @@ A step with row ids belongs to one site. All sites share the others.
 
 import random
 from collections.abc import Iterator, Mapping, Sequence, Set
-from itertools import count, islice, product
+from itertools import product
 from typing import NamedTuple
 
 from tests.simulations.fuzz.inventory import (
@@ -144,21 +144,6 @@ _CHANCE_OF_ANY_EDIT = 0.15  # For each site and day.
 _CABLE_WORK: dict[tuple[str, ...], int] = {("delete", CABLE): 1, ("recable", CABLE, PORT): 12}
 _PARTIAL_ANSWERS = ["approve_oldest", "approve_newest", "reject_oldest", "reject_newest"]
 
-# Small edits, between the other steps, are for the pass that plans only the changed rows.
-FIRST_SEED_WITH_SMALL_EDITS = 10_000
-_SMALL_EDITS_IN_A_ROW = 4
-_FIRST_SMALL_ID = 500
-_SMALL_EDITS = {
-    ("set_mtu", PORT): 3,
-    ("set_untagged_vlan", PORT, VLAN): 2,
-    ("toggle_tagged_vlan", PORT, VLAN): 2,
-    ("toggle_tag", DEVICE, TAG): 2,
-    ("move", DEVICE, RACK): 2,
-    ("toggle_bundle", PORT): 1,
-    ("move_address", ADDRESS, PORT): 1,
-    ("set_serial", DEVICE): 1,
-}
-
 _MANUAL_EDITS = [
     ("set_serial", DEVICE),
     ("set_mtu", PORT),
@@ -229,16 +214,8 @@ def invent_steps(seed: int) -> list[Step]:
 
     Even seeds exempt cables from approval. Multiples of 5 have several questions at once, and multiples of 10 also a
     low ``max_deletes``. Of the other seeds, 2, 3, 6, 7 and so on are about kept objects. The rest are ordinary
-    days, of which 1, 9, 17 and so on have an approval rule on serial numbers. From ``FIRST_SEED_WITH_SMALL_EDITS`` on,
-    every seed also has small edits that get a pass each.
+    days, of which 1, 9, 17 and so on have an approval rule on serial numbers.
     """
-    steps = _invent_days(seed)
-    return (
-        _add_small_edits(random.Random(f"small edits {seed}"), steps) if seed >= FIRST_SEED_WITH_SMALL_EDITS else steps
-    )
-
-
-def _invent_days(seed: int) -> list[Step]:
     steps = [EXEMPT_CABLES] if seed % 2 == 0 else []
     if seed % 10 == 0:
         steps.append(LIMIT_DELETES)
@@ -384,42 +361,6 @@ def _invent_evening(rng: random.Random, manual_edits: Sequence[Step]) -> list[St
         position = steps.index(Step(decision))
         return [*steps[:position], *manual_edits, *steps[position:]]
     return [*manual_edits, *steps]
-
-
-# Small edits
-
-
-def _add_small_edits(rng: random.Random, steps: Sequence[Step]) -> list[Step]:
-    """Return the steps with some small edits at the start, and after the last pass or decision of each day."""
-    inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
-    numbers = count(_FIRST_SMALL_ID, 10)
-    history: list[Step] = []
-    is_evening = True
-    for step in steps:
-        is_edit = step.site is not None and hasattr(Inventory, step.action)
-        if is_edit and is_evening:
-            history += _invent_small_edits(rng, inventories, numbers)
-        if is_edit:
-            inventories[step.site] = inventories[step.site].edit(step.action, *step.ids)
-        is_evening = step.action == "pass" or (is_evening and not is_edit)
-        history.append(step)
-    return history + _invent_small_edits(rng, inventories, numbers)
-
-
-def _invent_small_edits(rng: random.Random, inventories: list[Inventory], numbers: Iterator[int]) -> list[Step]:
-    """Return passes that bring a source to rest, and edits of its rows with a pass each. Update the inventories."""
-    source = rng.choice(SOURCES)
-    sync = Step("pass", source=source)
-    steps = [sync, sync]
-    for number in islice(numbers, _SMALL_EDITS_IN_A_ROW):
-        while True:
-            site = rng.randrange(SITES_PER_SEED)
-            edit, edited = _invent_edit(rng, inventories[site], site * IDS_PER_SITE + number, _SMALL_EDITS)
-            if edit.action != "restore" and edited.rows[edit.ids[1]].source == source:
-                break
-        inventories[site] = edited
-        steps += [edit, sync]
-    return steps
 
 
 # Histories with several questions at once

@@ -21,8 +21,6 @@ from tests.simulations.fuzz.steps import (
     parse_steps,
 )
 
-pytestmark = pytest.mark.small_source  # A campaign lowers the threshold itself, and compares each narrow pass.
-
 
 @pytest.fixture(scope="module")
 def campaign(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Campaign]:
@@ -63,21 +61,6 @@ async def test_random_removals_neither_hide_behind_a_kept_object_nor_delete_it_u
     assert result.situations["verdict kept"]
     assert result.allowances[Allowance.KEPT_OBJECT]
     assert result.allowances[Allowance.ASKED_AGAIN]
-
-
-@pytest.mark.slow
-async def test_narrow_passes_between_random_edits_equal_whole_ones(campaign: Campaign) -> None:
-    first_sites = [step for step in invent_steps(10_003) if step.site is None or step.site < 5]
-    result = await campaign.run(first_sites)
-    assert result.failures == []
-    assert result.situations["narrow"]
-
-
-@pytest.mark.slow
-async def test_address_in_the_default_namespace_moves_to_another_port_in_a_narrow_pass(campaign: Campaign) -> None:
-    result = await campaign.run(parse_steps("pass east; move_address 100 15 12; pass east"))
-    assert result.failures == []
-    assert result.situations["narrow"] == 1
 
 
 @pytest.mark.slow

@@ -25,7 +25,6 @@ def play_scenario(cli: CommandLine, admin_dsn: str, saved_runs: Path) -> None:
     writes.share_device(cli)
     writes.revert_one_tag(cli)
     writes.restore_dropped_tag(cli)
-    writes.update_in_narrow_pass(cli)
     asyncio.run(operations.fail_scheduled_sync(cli))
 
     confirmations.confirm_recreation(cli)

@@ -2,10 +2,8 @@
 
 import json
 from pathlib import Path
-from unittest import mock
 
 from ledger.core.exit_codes import ExitCode
-from producers.narrow import recording
 from scripts.servers.sandbox import FaultAnswer, FaultRule
 from tests.ledger.formats.scenario.lab import (
     DESTINATION,
@@ -173,17 +171,6 @@ def rename_kind(cli: CommandLine) -> None:
     (cli.folder / "config.yml").write_text(TAG_CONFIGURATION.replace("LabTag", "LabLabel") + "prune_after: 7d\n")
     held = cli.sync("--prune", code=ExitCode.APPROVAL_MISSING)  # The mapping has changed.
     cli.expect(ExitCode.DONE, "approve", held["run"]["run_id"], "--reason", "the kind was renamed")
-
-
-def update_in_narrow_pass(cli: CommandLine) -> None:
-    """Change one row of a source that counts as large. The manifest has ``is_narrow``."""
-    rows = {"rail-1": "old", "rail-2": "old", "rail-3": "old"}
-    sync = ("sync", "--config-file", write_tags(cli, "rails", rows), "--yes")
-    with mock.patch.object(recording, "MIN_OBJECTS", 0):
-        for _ in range(3):  # Only a pass that finds nothing to do records the index.
-            cli.expect(ExitCode.DONE, *sync)
-        write_tags(cli, "rails", rows | {"rail-1": "new"})
-        cli.expect(ExitCode.DONE, *sync)
 
 
 def restore_dropped_tag(cli: CommandLine) -> None:
