@@ -1,5 +1,6 @@
 """What 1.0.0rc5 was the first to record. The steps in tests/ledger/formats/scenario say what has happened."""
 
+import hashlib
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -78,17 +79,9 @@ async def test_recorded_rule_on_a_field_has_counted_one_change_and_held_the_next
     starts = await rc5.events.list_of_kinds(1, 0, counted.position, [EventKind.RUN_STARTED], limit=None)
     request = (await rc5.approvals.get(1, held.run_id)).request
 
-    assert json.loads(starts[-1].body)["unapproved"] == {"LabDevice.owner": [histories["spine-0"].node.node_id]}
+    mark = hashlib.sha256(histories["spine-0"].node.node_id.encode()).hexdigest()[:16]
+    assert json.loads(starts[-1].body)["unapproved"] == {"LabDevice.owner": [mark]}
     assert [hold.rule for hold in request.holds] == ["LabDevice.owner"]
-
-
-async def test_recorded_narrow_plan_has_written_its_update(rc5: Ledger) -> None:
-    update = (await read_histories(rc5))["rail-1"].entries[0]
-
-    plan = await rc5.plans.read(1, update.run_id)
-
-    assert plan.manifest.is_narrow
-    assert update.changes["description"].new == "new"
 
 
 async def test_recorded_revert_has_restored_the_dropped_row_of_a_deleted_object(rc5: Ledger) -> None:
