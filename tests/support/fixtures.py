@@ -23,6 +23,7 @@ from ledger.core.binding import DestinationBinding
 from producers.cache import MAX_AGE
 from tests.support.servers.live_infrahub import LiveBranch, LiveInfrahub, get_live_infrahub
 from tests.support.servers.postgres import PostgresServer, get_shared_dsns, get_shared_server, lend_database
+from tests.support.servers.reused_ledger import ReusedLedger
 from tests.support.servers.sessions import lend_sessions
 
 _MEMORY_FOLDER = "/dev/shm"
@@ -159,9 +160,20 @@ def binding() -> DestinationBinding:
     return DestinationBinding(url="http://infrahub.example", branch=f"test-{uuid.uuid4().hex[:12]}")
 
 
+@pytest.fixture(scope="module")
+def reused_ledger(postgres: PostgresServer) -> Iterator[ReusedLedger]:
+    """Make ``private_dsns`` cheaper: the tests of a file that use this fixture take turns with one database."""
+    ledger = ReusedLedger(postgres)
+    yield ledger
+    ledger.close()
+
+
 @pytest.fixture
-def private_dsns(postgres: PostgresServer) -> Iterator[dict[str, str]]:
-    """Yield the DSNs of a new ledger, for tests that tamper with it or list all of its contents."""
+def private_dsns(postgres: PostgresServer, request: pytest.FixtureRequest) -> Iterator[dict[str, str]]:
+    """Yield the DSNs of an empty ledger, for tests that tamper with it or list all of its contents."""
+    if "reused_ledger" in request.fixturenames:
+        yield request.getfixturevalue("reused_ledger").take_turn()
+        return
     name = postgres.create_ledger()
     yield postgres.get_dsns(name)
     postgres.drop_database(name)

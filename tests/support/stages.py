@@ -53,6 +53,11 @@ def pytest_itemcollected(item: pytest.Item) -> None:
             return
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Start with the simulations. At the end, the other workers would have nothing to do during a simulated month."""
+    items.sort(key=lambda item: not item.nodeid.startswith("tests/simulations/"))
+
+
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item: pytest.Item) -> Generator[None]:
     yield from _refuse_slow_calls(item)

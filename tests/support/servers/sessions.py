@@ -66,9 +66,14 @@ def close_sessions(dsns: Iterable[str]) -> None:
             _close(sessions)
 
 
+def run_beside_sessions[T](work: Coroutine[Any, Any, T]) -> T:
+    """Run a coroutine in the event loop of the kept sessions, so that a connection that it opens can outlive a test."""
+    return asyncio.run_coroutine_threadsafe(work, _loop).result()
+
+
 def _close(sessions: list[Any]) -> None:
     for session in sessions:
-        asyncio.run_coroutine_threadsafe(session.close(), _loop).result()
+        run_beside_sessions(session.close())
 
 
 async def _open[T](opener: Callable[..., Awaitable[T]], dsn: str, options: dict[str, Any]) -> T:

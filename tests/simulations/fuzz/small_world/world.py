@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanag
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 from unittest import mock
 
 import asyncpg
@@ -38,6 +38,7 @@ from tests.simulations.fuzz.small_world.states import Request, State
 from tests.simulations.fuzz.small_world.variants import GRACE_DAYS, Variant
 from tests.support.harness.cli import TOKEN, CommandLine, accept_test_cluster
 from tests.support.ledgers.clock import LedgerClock
+from tests.support.ledgers.table_copies import TableCopies
 from tests.support.servers.postgres import get_shared_server, reuse_query_plans
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.sessions import close_sessions, keep_sessions
@@ -54,7 +55,6 @@ _LINKS_BY_KIND = {
     "DcimCable": ("connected_endpoints",),
     "IpamIPAddress": ("interface",),
 }
-_RESTORES_PER_VACUUM = 25
 
 _Answers = dict[Hashable, tuple[int, httpx.Headers, bytes]]
 """The status, the headers and the body of the sandbox's answer to each query."""
@@ -75,7 +75,7 @@ class World:
         self,
         context: Context,
         sandbox: RunningSandbox,
-        tables: _TableCopies,
+        tables: TableCopies,
         folder: Path,
         token: SecretStr,
         variant: Variant,
@@ -261,7 +261,7 @@ async def open_world(folder: Path, variant: Variant) -> AsyncIterator[World]:
         stack.callback(close_sessions, [dsn])
         admin = await asyncpg.connect(dsn)
         stack.push_async_callback(admin.close)
-        tables = _TableCopies(admin)
+        tables = TableCopies(admin)
         await tables.prepare()
 
         sandbox = stack.enter_context(RunningSandbox(read_schema(_LINKS_BY_KIND), token=TOKEN, seed="1"))
@@ -282,57 +282,6 @@ async def open_world(folder: Path, variant: Variant) -> AsyncIterator[World]:
         world = World(context, sandbox, tables, folder, SecretStr(token.text), variant, LedgerClock(monkeypatch))
         stack.enter_context(world.repeat_answers())
         yield world
-
-
-class _TableCopies:
-    """Numbered copies of all tables of a ledger, in a second schema of its database."""
-
-    def __init__(self, admin: asyncpg.Connection[Any]) -> None:
-        self._admin = admin
-        self._tables: list[str] = []
-        self._saves = 0
-        self._restores = 0
-
-    async def prepare(self) -> None:
-        """Create the copies' tables, and the procedures ``copies.save`` and ``copies.restore``."""
-        execute, fetch = self._admin.execute, self._admin.fetch
-        # The ledger's triggers forbid deletes. They go on firing in every session but this one.
-        await execute("create schema copies; set session_replication_role = replica")
-        for table, trigger in await fetch(
-            "select tgrelid::regclass::text, tgname from pg_trigger where tgenabled = 'A'"
-        ):
-            await execute(f"alter table {table} enable trigger {trigger}")
-
-        saves, restores = [], []
-        for table, columns in await fetch(
-            "select relname, string_agg(quote_ident(attname), ', ' order by attnum)"
-            " from pg_class join pg_attribute on attrelid = pg_class.oid"
-            " where relnamespace = 'ledger'::regnamespace and relkind = 'r'"
-            " and attnum > 0 and not attisdropped and attgenerated = '' group by relname"
-        ):
-            self._tables.append(f"ledger.{table}")
-            await execute(f"create table copies.{table} as select 0 as copy_, {columns} from ledger.{table} limit 0")
-            await execute(f"create index on copies.{table} (copy_)")
-            saves.append(f"insert into copies.{table} select number_, {columns} from ledger.{table};")
-            restores.append(
-                f"delete from ledger.{table}; insert into ledger.{table} ({columns}) overriding system value"
-                f" select {columns} from copies.{table} where copy_ = number_;"
-            )
-        for name, statements in (("save", saves), ("restore", restores)):
-            body = "\n".join(statements)
-            await execute(f"create procedure copies.{name}(number_ int) language plpgsql as $$ begin {body} end $$")
-
-    async def save(self) -> int:
-        """Copy the tables, and return the number of the copy."""
-        self._saves += 1
-        await self._admin.execute("call copies.save($1)", self._saves)
-        return self._saves
-
-    async def restore(self, number: int) -> None:
-        await self._admin.execute("call copies.restore($1)", number)
-        self._restores += 1
-        if self._restores % _RESTORES_PER_VACUUM == 0:
-            await self._admin.execute(f"vacuum (truncate false) {', '.join(self._tables)}")
 
 
 def _name_peers(node: Node, link: str, names: Mapping[str, str]) -> frozenset[str]:
