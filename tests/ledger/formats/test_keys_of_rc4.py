@@ -1,7 +1,7 @@
 """What 1.0.0rc4 was the first to record. The steps in tests/ledger/formats/scenario say what has happened."""
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from datetime import timedelta
 from itertools import pairwise
 from pathlib import Path
@@ -13,14 +13,21 @@ from ledger.audit.history.object_history import get_blame
 from ledger.core.trigger_reasons import split_reasons
 from ledger.store.ledger import Ledger
 from tests.ledger.formats.scenario.operations import REACHED_ADDRESS, RECEIVER, REFUSED_ADDRESS
-from tests.support.ledgers.recordings import list_runs, open_recording, read_histories
+from tests.support.ledgers.recordings import copy_recording, list_runs, read_histories
 from tests.support.ledgers.store import connection_to
 from tests.support.servers.mail import MailServer
+from tests.support.servers.postgres import PostgresServer
 
 
 @pytest.fixture
-async def rc4(releases: Path, empty_dsn: str, tmp_path: Path) -> AsyncIterator[Ledger]:
-    async with open_recording(releases / "1.0.0rc4", empty_dsn, tmp_path) as ledger:
+def dsn(postgres: PostgresServer, releases: Path, tmp_path: Path) -> Iterator[str]:
+    with copy_recording(postgres, releases / "1.0.0rc4", tmp_path) as copy:
+        yield copy
+
+
+@pytest.fixture
+async def rc4(dsn: str) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield ledger
 
 
@@ -110,9 +117,9 @@ async def test_next_pass_gets_the_recorded_reasons_that_no_run_has_used(rc4: Led
     assert [reason.rpartition(": ")[2] for reason in reasons] == ["CHG-92", "CHG-93"]
 
 
-async def test_recorded_periods_of_failure_agree_with_the_status(rc4: Ledger, empty_dsn: str) -> None:
+async def test_recorded_periods_of_failure_agree_with_the_status(rc4: Ledger, dsn: str) -> None:
     [status] = await rc4.syncs.list_all("lockers")
-    async with connection_to(empty_dsn) as connection:
+    async with connection_to(dsn) as connection:
         query = "select started_at, ended_at from ledger.sync_failure where source = 'lockers' order by started_at"
         ended, ongoing = await connection.fetch(query)
 

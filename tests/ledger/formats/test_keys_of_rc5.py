@@ -2,19 +2,26 @@
 
 import hashlib
 import json
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
 import pytest
 
 from ledger.events.catalog import EventKind
 from ledger.store.ledger import Ledger
-from tests.support.ledgers.recordings import open_recording, read_histories
+from tests.support.ledgers.recordings import copy_recording, read_histories
+from tests.support.servers.postgres import PostgresServer
 
 
 @pytest.fixture
-async def rc5(releases: Path, empty_dsn: str, tmp_path: Path) -> AsyncIterator[Ledger]:
-    async with open_recording(releases / "1.0.0rc5", empty_dsn, tmp_path) as ledger:
+def dsn(postgres: PostgresServer, releases: Path, tmp_path: Path) -> Iterator[str]:
+    with copy_recording(postgres, releases / "1.0.0rc5", tmp_path) as copy:
+        yield copy
+
+
+@pytest.fixture
+async def rc5(dsn: str) -> AsyncIterator[Ledger]:
+    async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
         yield ledger
 
 

@@ -1,7 +1,7 @@
 """Read the ledger that a release has recorded."""
 
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 from ledger.audit.history.object_history import History, list_histories
@@ -10,17 +10,23 @@ from ledger.lifecycle.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.runs import RunFilter
 from tests.support.ledgers.archives import restore_ledger
+from tests.support.servers.postgres import PostgresServer
 
 
-@asynccontextmanager
-async def open_recording(release: Path, dsn: str, scratch: Path) -> AsyncIterator[Ledger]:
-    """Yield the migrated ledger of a release, whose projections this version has computed from the log."""
-    await restore_ledger(release, dsn, scratch)
-    await migrate(dsn)
-    async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
-        await ledger.projections.catch_up()  # A migration can empty them.
-        await ledger.projections.rebuild(1)
-        yield ledger
+@contextmanager
+def copy_recording(postgres: PostgresServer, release: Path, scratch: Path) -> Iterator[str]:
+    """Yield the DSN of a release's migrated ledger, whose projections this version has computed from the log."""
+
+    async def prepare(dsn: str) -> None:
+        await restore_ledger(release, dsn, scratch)
+        await migrate(dsn)
+        async with await Ledger.open(dsn, allow_unsafe_fsync=True) as ledger:
+            await ledger.projections.catch_up()  # A migration can empty them.
+            await ledger.projections.rebuild(1)
+
+    database = postgres.create_database(postgres.template(f"recording {release.name}", prepare))
+    yield postgres.dsn(database)
+    postgres.drop_database(database)
 
 
 async def read_histories(ledger: Ledger) -> dict[str, History]:
