@@ -2,7 +2,7 @@
 .DEFAULT_GOAL := help
 SHELL := /bin/bash
 .SHELLFLAGS := -eu -o pipefail -c
-.PHONY: help demo demo-kafka dashboard sandbox test test-slow test-full lint docs live keycloak fuzz small-world faults drill soak mutants bench lock clean
+.PHONY: help demo demo-kafka dashboard sandbox test test-slow test-long test-full lint docs live keycloak fuzz small-world faults drill soak mutants bench lock clean
 
 BIN := .venv/bin
 PRODUCT := $(BIN)/.installed-product
@@ -57,13 +57,17 @@ test: $(TOOLS) ## run the quick tests and main scenarios, or all in a folder or 
 	@rm -rf $(STATE)
 	@$(RUN) $(PYTEST) -m "$(if $(NAMES_A_PATH),$(PYTHON_ONLY),$(QUICK))" $(PYTEST_ARGS)
 
-test-slow: WORKERS = $$($(BIN)/python -m scripts.count_workers)
-test-slow: $(TOOLS) ## run the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests that CI adds (WORKERS=N)
+test-slow: SELECTED = not ($(QUICK) or $(LIVE) or long or weekly)
+test-slow: ## run the Kafka, browser, PostgreSQL 15, promtool, proxy and slow tests, except the long ones (WORKERS=N)
+test-long: SELECTED = long and not $(LIVE)
+test-long: ## run the long tests, which take several seconds each (WORKERS=N)
+test-slow test-long: WORKERS = $$($(BIN)/python -m scripts.count_workers)
+test-slow test-long: $(TOOLS)
 	@rm -rf $(STATE)
 	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy nginx compose
-	@$(RUN) $(PYTEST) --numprocesses $(WORKERS) -m "not ($(QUICK) or $(LIVE) or weekly)" $(PYTEST_ARGS)
+	@$(RUN) $(PYTEST) --numprocesses $(WORKERS) -m "$(SELECTED)" $(PYTEST_ARGS)
 
-test-full: $(TOOLS) ## run the quick, slow and weekly tests, and measure coverage
+test-full: $(TOOLS) ## run the quick, slow, long and weekly tests, and measure coverage
 	@rm -rf $(STATE)
 	@bash scripts/require.sh postgresql-15 pgbouncer kafka chromium promtool tinyproxy nginx compose
 	@$(BIN)/coverage erase

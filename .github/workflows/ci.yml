@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stage: [lint, quick, slow-1, slow-2, demos]
+        stage: [lint, quick, slow, long, demos]
     # Debian 12 packages PostgreSQL 15, the oldest supported version, and a Chromium that is not a snap.
     container: python:3.14-bookworm
     timeout-minutes: 60

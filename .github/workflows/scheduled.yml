@@ -28,7 +28,7 @@ jobs:
         run: |
           export PYTHONHASHSEED=$RANDOM
           echo "To repeat this run, set PYTHONHASHSEED=$PYTHONHASHSEED."
-          make test test-slow
+          make test test-slow test-long
 
   parallel-plans:
     runs-on: ubuntu-latest

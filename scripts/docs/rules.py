@@ -65,10 +65,11 @@ class Rule:
 
 @dataclass(frozen=True)
 class RuleTest:
-    """A test with a ``rules`` marker. ``is_live`` is true if ``make live`` runs it."""
+    """A test with a ``rules`` marker. The flags say whether ``make live`` and ``make test-long`` run it."""
 
     name: str
     is_live: bool
+    is_long: bool
 
 
 def load_rules() -> dict[str, Rule]:
@@ -91,9 +92,11 @@ def collect_tests(root: Path = ROOT) -> dict[str, list[RuleTest]]:
         tree = ast.parse(source)
         fixtures = _find_live_fixtures([tree, *_parse_conftests(path, root)])
         for function, markers in _iter_tests(tree):
-            is_live = _has_live_marker(markers) or bool(_get_parameters(function) & fixtures)
+            name = f"{path.relative_to(root / 'tests')}::{function.name}"
+            is_live = _has_marker(markers, "live") or bool(_get_parameters(function) & fixtures)
+            is_long = _has_marker(markers, "long")
             for number in set(_iter_rule_numbers(markers)):
-                tests[number].append(RuleTest(f"{path.relative_to(root / 'tests')}::{function.name}", is_live))
+                tests[number].append(RuleTest(name, is_live, is_long))
     return dict(tests)
 
 
@@ -106,7 +109,7 @@ def _find_live_fixtures(trees: list[ast.Module]) -> set[str]:
     """Return the fixtures that have a live parameter or depend on such a fixture."""
     functions = [node for tree in trees for node in tree.body if isinstance(node, Function)]
     fixtures = [node for node in functions if any("fixture" in ast.unparse(item) for item in node.decorator_list)]
-    live = {node.name for node in fixtures if _has_live_marker(node.decorator_list)}
+    live = {node.name for node in fixtures if _has_marker(node.decorator_list, "live")}
     while dependents := {node.name for node in fixtures if _get_parameters(node) & live} - live:
         live |= dependents
     return live
@@ -116,9 +119,9 @@ def _get_parameters(function: Function) -> set[str]:
     return {argument.arg for argument in (*function.args.args, *function.args.kwonlyargs)}
 
 
-def _has_live_marker(markers: list[ast.expr]) -> bool:
+def _has_marker(markers: list[ast.expr], name: str) -> bool:
     nodes = (node for marker in markers for node in ast.walk(marker))
-    return any(isinstance(node, ast.Attribute) and ast.unparse(node) == "pytest.mark.live" for node in nodes)
+    return any(isinstance(node, ast.Attribute) and ast.unparse(node) == f"pytest.mark.{name}" for node in nodes)
 
 
 def _iter_tests(tree: ast.Module) -> Iterator[tuple[Function, list[ast.expr]]]:

@@ -21,3 +21,13 @@ def test_every_write_rule_has_either_a_live_test_or_an_exemption() -> None:
     exempt = {number for number, rule in load_rules().items() if rule.no_test or rule.no_live_test}
     assert {f"P{n}" for n in range(17, 100)} - tested - exempt == set()
     assert tested & exempt == set()
+
+
+@pytest.mark.slow
+def test_no_rule_depends_on_the_long_tests_alone() -> None:
+    untested = []
+    for number, tests in collect_tests().items():
+        offline = [test for test in tests if not test.is_live]
+        if offline and all(test.is_long for test in offline):
+            untested.append(number)
+    assert untested == []
