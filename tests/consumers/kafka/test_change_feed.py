@@ -178,6 +178,7 @@ async def expect_counts(cli: CommandLine, lab: DeliveryLab, api: Served, *counts
     assert tuple(totals) == counts
 
 
+@pytest.mark.long
 async def test_every_view_has_the_same_counts_and_the_feed_replays_to_the_state(
     cli: CommandLine,
     lab: DeliveryLab,

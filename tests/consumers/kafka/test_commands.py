@@ -49,6 +49,7 @@ def _use_kafka(cli: CommandLine, kafka: KafkaCluster) -> None:
     cli.source({"name": "a"}, {"name": "b"})
 
 
+@pytest.mark.long
 @pytest.mark.rules("G7", "G10")
 def test_commits_wait_on_the_topic_and_are_applied_once(cli: CommandLine, private_cli_database: Path) -> None:
     cli.data_dir = private_cli_database
@@ -65,6 +66,7 @@ def test_commits_wait_on_the_topic_and_are_applied_once(cli: CommandLine, privat
     assert cli.mutations() == 2
 
 
+@pytest.mark.long
 @pytest.mark.rules("G10")
 def test_second_installation_is_refused_until_it_has_its_own_names(
     cli: CommandLine, kafka: KafkaCluster, private_cli_database: Path
@@ -90,6 +92,7 @@ def test_second_installation_is_refused_until_it_has_its_own_names(
     cli.expect(0, "kafka", "init")
 
 
+@pytest.mark.long
 def test_documented_kcat_commit_is_applied_and_all_messages_fit_their_schemas(
     cli: CommandLine, kafka: KafkaCluster, private_cli_database: Path
 ) -> None:
@@ -143,6 +146,7 @@ async def publish_events(dsn: str, settings: KafkaSettings, change_topic: str | 
             await until_true(is_published)
 
 
+@pytest.mark.long
 def test_loss_that_only_kafka_shows_is_found_and_accepted_before_a_worker_starts(
     cli: CommandLine, kafka: KafkaCluster, private_cli_database: Path
 ) -> None:
@@ -211,6 +215,7 @@ def add_source(cli: CommandLine, name: str, count: int, **variables: str) -> Com
     return team
 
 
+@pytest.mark.long
 @pytest.mark.timeout(400)
 def test_freeze_outlasts_its_writer_and_refuses_every_kind_of_commit(
     cli: CommandLine, private_cli_database: Path

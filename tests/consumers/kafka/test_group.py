@@ -24,6 +24,7 @@ def intake(topic: Topic, ledger: Ledger) -> Intake:
     return Intake(topic.settings, ledger, BINDING.same_as)
 
 
+@pytest.mark.long
 @pytest.mark.broker
 async def test_group_is_claimed_before_its_first_commit(topic: Topic, intake: Intake, ledger: Ledger) -> None:
     assert await check_group(topic.settings, OTHER_LEDGER) is None

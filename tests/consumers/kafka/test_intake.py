@@ -70,6 +70,7 @@ async def test_fetched_messages_are_read_again_after_a_ledger_outage(
     assert await ledger.workers.count_refused_messages() == 0
 
 
+@pytest.mark.long
 async def test_commits_survive_a_killed_broker(
     kafka: KafkaCluster, topic: Topic, intake: Intake, ledger: Ledger
 ) -> None:

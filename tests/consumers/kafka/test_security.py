@@ -95,6 +95,7 @@ async def grant_permissions(superuser: KafkaSettings) -> None:
         await admin._send_request(rule)
 
 
+@pytest.mark.long
 @pytest.mark.broker
 async def test_documented_permissions_suffice_to_create_check_and_use_the_topics(
     secured: KafkaSettings, cli: CommandLine

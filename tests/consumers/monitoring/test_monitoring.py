@@ -84,6 +84,7 @@ async def test_lost_response_is_in_doubt_until_it_is_checked(
     assert await count_outcomes(site, private_dsns["reader"]) == (2, 0, 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("description", ["newer", "by hand"], ids=["by a run", "by an idle pass"])
 async def test_unclear_write_is_critical_until_its_run_is_replaced(site: Installation, description: str) -> None:
     run = await fail_update(site, FaultRule(answer=FaultAnswer.DROP, write=True))

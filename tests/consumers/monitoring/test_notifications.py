@@ -133,6 +133,7 @@ async def test_old_and_repeated_run_failures_are_not_reported(
     ]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_only_new_conflicts_are_reported_without_values(
     app: Application, context: Context, webhook: Webhook
@@ -148,6 +149,7 @@ async def test_only_new_conflicts_are_reported_without_values(
     ]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_problem_is_reported_once_while_it_is_open(site: Installation, webhook: Webhook) -> None:
     await poll(site.context)
@@ -175,6 +177,7 @@ async def test_rejection_is_reported_once(site: Installation, webhook: Webhook) 
     assert [sent["title"] for sent in webhook.drain()] == ["Changes rejected: tags"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_kept_object_is_reported_once(site: Installation, webhook: Webhook) -> None:
     await poll(site.context)
@@ -190,6 +193,7 @@ async def test_kept_object_is_reported_once(site: Installation, webhook: Webhook
     assert "keeps 1 object that its source no longer has" in sent["message"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_failing_sync_is_reported_once_per_outage(app: Application, context: Context, webhook: Webhook) -> None:
     await poll(context)
@@ -215,6 +219,7 @@ async def test_outage_is_reported_once_per_cause_whatever_its_wording(context: C
     assert "is failing with ConfigurationError." in second["message"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_retries_of_refused_writes_are_not_reported_again(site: Installation, webhook: Webhook) -> None:
     await poll(site.context)
@@ -229,6 +234,7 @@ async def test_retries_of_refused_writes_are_not_reported_again(site: Installati
     assert counts == [2, 0]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_unmapped_column_is_reported_once_and_counted_until_it_is_dismissed(
     site: Installation, webhook: Webhook

@@ -113,6 +113,7 @@ async def test_pass_without_changes_creates_nothing(site: Installation) -> None:
     assert list(site.cli.sandbox.store.branches) == ["main"]
 
 
+@pytest.mark.long
 async def test_idle_pass_removes_the_expired_branch_of_a_merged_proposal(site: Installation) -> None:
     write(site, "a")
     site.cli.sync("--propose")
@@ -123,6 +124,7 @@ async def test_idle_pass_removes_the_expired_branch_of_a_merged_proposal(site: I
     assert list(site.cli.sandbox.store.branches) == ["main"]
 
 
+@pytest.mark.long
 async def test_idle_passes_do_not_keep_trying_to_remove_a_branch(site: Installation) -> None:
     write(site, "a")
     site.cli.sync("--propose")
@@ -135,6 +137,7 @@ async def test_idle_passes_do_not_keep_trying_to_remove_a_branch(site: Installat
     assert site.cli.read(0, "replay", "--url", site.cli.sandbox.url) == before
 
 
+@pytest.mark.long
 async def test_rejection_can_be_lifted_before_a_pass_has_noticed_the_closing(site: Installation) -> None:
     run = (await propose(site, "a")).run
     assert run is not None
@@ -144,6 +147,7 @@ async def test_rejection_can_be_lifted_before_a_pass_has_noticed_the_closing(sit
     assert list_states(site) == ["closed", "open"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_merged", [True, False], ids=["merged", "closed"])
 async def test_transfer_is_refused_until_the_proposal_has_ended(site: Installation, is_merged: bool) -> None:
     await sync(site, "ab")
@@ -162,6 +166,7 @@ async def test_transfer_is_refused_until_the_proposal_has_ended(site: Installati
     assert (await get_sync(site.context, "renamed")).state == ("in_sync" if is_merged else "rejected")
 
 
+@pytest.mark.long
 async def test_new_changes_wait_until_the_open_proposal_is_merged(site: Installation) -> None:
     await sync(site, "a")
     first = await propose(site, "ab", a=NEW)
@@ -219,6 +224,7 @@ async def propose_as_other(site: Installation, names: str) -> SyncResult:
     return await site.app.sync("config.yml", policy=Policy(deliver="proposed_change"))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rows", ["c", "cx"], ids=["claimed directly", "claimed in a proposal"])
 async def test_claim_of_another_source_closes_the_proposal_that_deletes_its_object(
     site: Installation, rows: str
@@ -234,6 +240,7 @@ async def test_claim_of_another_source_closes_the_proposal_that_deletes_its_obje
     assert site.read() == {"a": "new", "b": "old", "c": "old"}
 
 
+@pytest.mark.long
 async def test_approved_delete_is_deferred_while_another_proposal_claims_its_object(site: Installation) -> None:
     await sync(site, "abc")
     held = (await propose(site, "a")).held_run
@@ -294,6 +301,7 @@ async def test_direct_pass_closes_the_proposal_that_it_repeats(site: Installatio
     assert (await site.get_status()).rejected_runs == ()
 
 
+@pytest.mark.long
 async def test_closing_rejects_the_changes_until_that_is_lifted(site: Installation) -> None:
     rejected = (await propose(site, "a")).run
     assert rejected is not None
@@ -313,6 +321,7 @@ async def test_closing_rejects_the_changes_until_that_is_lifted(site: Installati
     assert sorted(site.read()) == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Installation) -> None:
     await sync(site, "abc")
     result = await propose(site, "a", a=NEW)  # The deletes are held as a mass delete.
@@ -334,6 +343,7 @@ async def test_run_approved_during_an_open_proposal_is_proposed_next(site: Insta
     assert site.read() == {"a": "new", "d": "old"}
 
 
+@pytest.mark.long
 async def test_delete_of_a_parent_waits_for_the_approved_delete_of_its_child(site: Installation) -> None:
     mapping = [
         entry("LabTag", "tags", ["name"], mapped("name")),
@@ -364,6 +374,7 @@ async def test_delete_of_a_parent_waits_for_the_approved_delete_of_its_child(sit
     assert site.read().keys() == {"b"}
 
 
+@pytest.mark.long
 async def test_releases_of_an_approved_run_are_not_requested_again(site: Installation) -> None:
     await sync(site, "abcde")
     await propose_as_other(site, "c")  # So the first source only releases it.
@@ -374,6 +385,7 @@ async def test_releases_of_an_approved_run_are_not_requested_again(site: Install
     assert (resumed.run.run_id, resumed.held_run, list_states(site)) == (run_id, None, ["merged", "open"])
 
 
+@pytest.mark.long
 async def test_approved_rename_of_a_skipped_row_is_not_requested_again(site: Installation) -> None:
     async def propose_with_ids(names: str, **fields: dict[str, str]) -> SyncResult:
         write(site, names, **fields)
@@ -397,6 +409,7 @@ async def test_approved_rename_of_a_skipped_row_is_not_requested_again(site: Ins
     assert (resumed.held_run, list_states(site)[-1]) == (None, "open")
 
 
+@pytest.mark.long
 async def test_approved_run_is_not_resumed_if_a_released_row_is_back(site: Installation) -> None:
     await sync(site, "abcde")
     await propose_as_other(site, "c")
@@ -416,6 +429,7 @@ async def defer_deletes(site: Installation) -> str:
     return held.run_id
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("serial_branch", ["agnostic"])
 async def test_approved_run_replaces_an_outdated_proposal_although_other_changes_are_held(site: Installation) -> None:
     approved = await defer_deletes(site)
@@ -468,6 +482,7 @@ async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Ins
     assert list_states(site) == ["merged", "open"]
 
 
+@pytest.mark.long
 async def test_approved_run_is_withdrawn_if_it_now_needs_a_change_that_it_lacks(site: Installation) -> None:
     await sync(site, "abcde")
     held = (await propose(site, "abf", a=NEW, f={"parent": "b"})).held_run
@@ -485,6 +500,7 @@ async def test_approved_run_is_withdrawn_if_it_now_needs_a_change_that_it_lacks(
     assert "b" in site.read()
 
 
+@pytest.mark.long
 async def test_sync_is_failing_if_its_approved_run_fails_after_a_newer_run(site: Installation) -> None:
     approved = await defer_deletes(site)
     merge(site)
@@ -700,6 +716,7 @@ async def test_proposal_stays_open_if_only_an_invalid_row_blocks_its_delete(site
     assert list_states(site) == ["open"]
 
 
+@pytest.mark.long
 async def test_proposal_is_closed_when_its_change_would_now_be_held(site: Installation) -> None:
     await sync(site, "abc")
     await propose(site, "ab")
@@ -708,6 +725,7 @@ async def test_proposal_is_closed_when_its_change_would_now_be_held(site: Instal
     assert list_states(site) == ["closed"]
 
 
+@pytest.mark.long
 async def test_approved_run_is_requested_again_if_its_change_has_a_new_hold(site: Installation) -> None:
     approved = await defer_deletes(site)
     merge(site)
@@ -724,6 +742,7 @@ async def test_approved_run_is_requested_again_if_its_change_has_a_new_hold(site
     assert list_states(site) == ["merged", "open"]
 
 
+@pytest.mark.long
 async def test_proposing_pass_replaces_a_request_that_would_write_directly(site: Installation) -> None:
     await sync(site, "abc")
     direct, proposing = (await sync(site, "a")).held_run, (await propose(site, "a")).held_run
@@ -770,6 +789,7 @@ async def test_closing_the_proposal_of_a_mass_delete_keeps_the_objects_and_needs
         assert (status.state, status.kept_objects) == expected
 
 
+@pytest.mark.long
 async def test_rest_of_a_closed_proposal_keeps_the_sync_rejected_until_that_is_lifted(site: Installation) -> None:
     closed = (await propose(site, "abc", a={"description": "typo"})).plan.run_id
     site.cli.sandbox.store.proposed_changes.close(list_changes(site)[0].id)
@@ -789,6 +809,7 @@ async def test_rest_of_a_closed_proposal_keeps_the_sync_rejected_until_that_is_l
     assert ((await get_sync(site.context, "tags")).state, len(site.read())) == ("in_sync", 3)
 
 
+@pytest.mark.long
 async def test_delete_that_waits_for_the_proposal_of_another_source_is_not_in_sync(site: Installation) -> None:
     await sync(site, "abc")
     await propose(site, "ab")
@@ -824,6 +845,7 @@ async def test_metrics_count_the_writes_of_proposals_for_the_default_branch(
     assert (statuses["failed"], statuses["merged"], statuses["interrupted"]) == (1, 1, 0)
 
 
+@pytest.mark.long
 async def test_conflict_is_listed_once_while_a_proposal_is_open_and_after_its_merge(site: Installation) -> None:
     await sync(site, "a", a=NEW)
     await propose_as_other(site, "a")

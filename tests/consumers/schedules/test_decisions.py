@@ -94,6 +94,7 @@ async def test_rejections_and_their_lifting_trigger_a_pass(site: Installation, w
     assert list(status.waiting_titles.values()) == ["Delete g"]
 
 
+@pytest.mark.long
 async def test_approver_triggers_a_pass_only_by_deciding(
     site: Installation, waiting: Request, private_dsns: dict[str, str]
 ) -> None:
@@ -216,6 +217,7 @@ def call_around(name: str, look: Callable[[], Awaitable[None]], monkeypatch: pyt
     monkeypatch.setattr(passes, name, call)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_scheduled", [True, False], ids=["scheduled", "sync --yes"])
 async def test_pass_that_replaces_its_stale_plan_never_fails(
     site: Installation, waiting: Request, observer: Observer, monkeypatch: pytest.MonkeyPatch, is_scheduled: bool
@@ -241,6 +243,7 @@ async def test_pass_that_replaces_its_stale_plan_never_fails(
     await expect_quiet()
 
 
+@pytest.mark.long
 async def test_scheduled_plan_that_is_refused_before_the_pass_has_recorded_it_is_no_failure(
     site: Installation, waiting: Request, observer: Observer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -256,6 +259,7 @@ async def test_scheduled_plan_that_is_refused_before_the_pass_has_recorded_it_is
     assert seen == [(False, [])] * 2
 
 
+@pytest.mark.long
 async def test_pass_that_gives_up_on_a_stale_plan_fails_until_a_later_pass_succeeds(
     site: Installation, waiting: Request, observer: Observer, monkeypatch: pytest.MonkeyPatch
 ) -> None:

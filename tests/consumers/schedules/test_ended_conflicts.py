@@ -139,6 +139,7 @@ async def test_conflict_that_ends_and_returns_is_reported(sources: Sources) -> N
     assert problem.count == 1
 
 
+@pytest.mark.long
 async def test_later_conflict_that_has_ended_hides_no_other(sources: Sources) -> None:
     await sources.sync("assets", a="new", b="old")
     await sources.sync("inventory", a="new", b="new")

@@ -71,6 +71,7 @@ async def test_failed_run_names_the_write_that_later_runs_have_left_out(site: In
     assert "Nothing is left to resume" not in result.stderr
 
 
+@pytest.mark.long
 async def test_denied_write_is_missing_although_a_later_run_is_applied(site: Installation) -> None:
     await site.sync()
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.PERMISSION_DENIED, contains=site.find("a"), count=None))
@@ -214,6 +215,7 @@ async def test_undone_change_is_marked_and_not_offered_again(
 # In a browser
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_open_overview_changes_its_tiles_table_and_chart_together(site: Installation, server: Served) -> None:
     expect.set_options(timeout=TIMEOUT)
@@ -232,6 +234,7 @@ async def test_open_overview_changes_its_tiles_table_and_chart_together(site: In
         await window.require_clean()
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_verification_shows_that_it_is_in_progress(site: Installation, server: Served) -> None:
     expect.set_options(timeout=TIMEOUT)

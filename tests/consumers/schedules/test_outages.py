@@ -54,6 +54,7 @@ async def is_unreachable(site: Installation) -> bool:
     return (await site.get_status()).unreachable_since is not None
 
 
+@pytest.mark.long
 async def test_outage_that_a_worker_meets_is_shown_everywhere_until_it_ends(
     site: Installation, server: Served, private_dsns: dict[str, str]
 ) -> None:
@@ -83,6 +84,7 @@ async def test_outage_that_a_worker_meets_is_shown_everywhere_until_it_ends(
     assert (await site.get_status()).state == "in_sync"
 
 
+@pytest.mark.long
 async def test_worker_that_only_probes_records_the_outage_that_holds_up_a_run(site: Installation) -> None:
     await queue_run(site)
     ledger = await site.context.get_ledger()
@@ -98,6 +100,7 @@ async def test_worker_that_only_probes_records_the_outage_that_holds_up_a_run(si
     assert (await site.get_status()).state == "failing"
 
 
+@pytest.mark.long
 async def test_outage_that_a_command_meets_keeps_its_start(site: Installation) -> None:
     run_id = await queue_run(site)
     drop_requests(site)

@@ -71,6 +71,7 @@ def shared_worker(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Worker]:
         yield worker
 
 
+@pytest.mark.long
 def test_pass_starts_warm_in_its_own_session_with_the_environment_of_the_worker(shared_worker: Worker) -> None:
     description = shared_worker.describe_pass()
 
@@ -106,6 +107,7 @@ def test_pass_ends_at_its_deadline(shared_worker: Worker) -> None:
     assert status == -signal.SIGALRM
 
 
+@pytest.mark.long
 async def test_pass_ends_with_its_fork_server_and_the_next_pass_gets_a_new_server(tmp_path: Path) -> None:
     with run_worker(tmp_path) as worker:
         worker.start("hang")
@@ -118,6 +120,7 @@ async def test_pass_ends_with_its_fork_server_and_the_next_pass_gets_a_new_serve
         assert worker.describe_pass()["server"] not in (hanging["server"], worker.process.pid)
 
 
+@pytest.mark.long
 async def test_pass_and_fork_server_end_with_their_worker(tmp_path: Path) -> None:
     with run_worker(tmp_path) as worker:
         worker.start("hang")
@@ -129,6 +132,7 @@ async def test_pass_and_fork_server_end_with_their_worker(tmp_path: Path) -> Non
         os.kill(hanging["child"], signal.SIGKILL)  # Only a living worker kills the children of a pass.
 
 
+@pytest.mark.long
 def test_pass_starts_cold_if_the_fork_server_cannot_listen(tmp_path: Path) -> None:
     too_long_for_a_socket = tmp_path / ("x" * 120)
     too_long_for_a_socket.mkdir()

@@ -254,6 +254,7 @@ async def test_pass_that_was_claimed_before_a_pause_commits_nothing(site: Instal
     assert site.read()["a"] == "old"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_pass_that_commits_after_revert_plans_again(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     revert = await site.app.revert(str((await site.sync(deletes_need_approval=False)).last_run))
@@ -388,6 +389,7 @@ async def test_manual_sync_has_status(site: Installation) -> None:
     assert (await list_syncs(site.context))[1].state == "in_sync"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_retention_keeps_what_can_be_applied(site: Installation) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.UNAUTHORISED_401, count=None))

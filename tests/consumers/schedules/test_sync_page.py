@@ -163,6 +163,7 @@ async def test_status_and_overview_agree_whether_a_rejection_needs_attention(
     assert f"{run_id}/review" in (await operator.get(PAGE)).text
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_trigger_during_a_freeze_is_queued_with_its_ticket(site: Installation, operator: Visitor) -> None:
     await site.sync()

@@ -93,6 +93,7 @@ async def test_reason_outlasts_a_failed_pass(site: Installation, failure: str) -
     assert reason.endswith(": CHG-1")
 
 
+@pytest.mark.long
 async def test_write_that_keeps_failing_does_not_give_its_reason_to_later_edits(site: Installation) -> None:
     await site.sync()
     rule = FaultRule(answer=FaultAnswer.INVALID_VALUE, contains=site.find("a"), count=None, branch=site.cli.branch)
@@ -168,6 +169,7 @@ async def test_release_requests_a_pass_only_of_the_sources_that_remain(
 # An older plan that is forced through
 
 
+@pytest.mark.long
 async def test_sync_is_not_in_sync_after_an_older_run_is_resumed_over_a_newer_one(site: Installation) -> None:
     await site.sync()
     site.write("abc", "older")
@@ -184,6 +186,7 @@ async def test_sync_is_not_in_sync_after_an_older_run_is_resumed_over_a_newer_on
     assert site.read()["c"] == "newer"
 
 
+@pytest.mark.long
 async def test_sync_is_not_in_sync_after_an_older_plan_is_applied_over_a_newer_one(site: Installation) -> None:
     await site.sync()
     site.write("abc", "older")

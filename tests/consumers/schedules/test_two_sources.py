@@ -65,6 +65,7 @@ async def test_overwriting_an_edit_ends_the_same_question_of_a_scheduled_sync(si
     assert (await site.get_status()).state == "in_sync"
 
 
+@pytest.mark.long
 async def test_object_that_both_sources_drop_at_once_is_pruned_under_the_ticket(
     site: Installation, monkeypatch: pytest.MonkeyPatch
 ) -> None:

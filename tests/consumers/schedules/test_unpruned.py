@@ -90,6 +90,7 @@ async def test_reader_sees_the_count_without_the_names(retired: Installation, pr
     assert TAG_C not in (await retired.get_status()).redact().model_dump_json()
 
 
+@pytest.mark.long
 async def test_report_ends_when_a_row_returns_or_a_person_deletes_the_object(retired: Installation) -> None:
     retired.write("abc")
     await retired.sync()
@@ -101,6 +102,7 @@ async def test_report_ends_when_a_row_returns_or_a_person_deletes_the_object(ret
     assert await list_unpruned(retired) == []
 
 
+@pytest.mark.long
 async def test_report_ends_with_a_prune(retired: Installation) -> None:
     await prune(retired)
 
@@ -108,6 +110,7 @@ async def test_report_ends_with_a_prune(retired: Installation) -> None:
     assert await list_unpruned(retired) == []
 
 
+@pytest.mark.long
 async def test_run_outside_a_complete_pass_ends_the_report_of_its_objects(retired: Installation) -> None:
     await prune(retired, "c")
     assert set(retired.read()) == set("abd")
@@ -118,6 +121,7 @@ async def test_run_outside_a_complete_pass_ends_the_report_of_its_objects(retire
     assert await list_unpruned(retired) == []
 
 
+@pytest.mark.long
 async def test_object_whose_delete_waits_or_was_rejected_is_not_offered_for_pruning(retired: Installation) -> None:
     request = str((await retired.sync(prune=True)).waiting_run)
     await retired.sync()

@@ -87,6 +87,7 @@ async def test_partial_revert_after_a_success_needs_a_sync(
     assert (await site.app.get_run(run_id)).reverted_by == [revert.run_id]
 
 
+@pytest.mark.long
 async def test_runs_are_listed_and_paged_in_log_order(site: Installation, private_dsns: dict[str, str]) -> None:
     run_ids = []
     for number, error in enumerate([0, 30, 30, 10, 0, -30, 0]):

@@ -40,6 +40,7 @@ async def ledger(dsns: dict[str, str]) -> AsyncIterator[Ledger]:
         yield opened
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_applies_and_counts_while_it_reports_unreachable_brokers(
     cli: CommandLine, private_cli_database: Path

@@ -33,6 +33,7 @@ def test_dry_run_reports_what_the_writer_would_and_records_nothing(cli: CommandL
     assert (cli.run("runs", "show", planned["run_id"]).returncode, cli.mutations()) == (1, 0)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_dry_run_of_an_approved_plan_does_not_expect_another_approval(cli: CommandLine) -> None:
     cli.source(ROW, {"name": "b"}, {"name": "c"})

@@ -131,6 +131,7 @@ def test_revert_of_a_create_takes_derived_objects_along(cli: CommandLine, creati
     assert (len(find_ids(cli, "LabHost")), find_ids(cli, *DERIVED)) == (1, [])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.usefixtures("creating_run")
 @pytest.mark.parametrize(
@@ -144,6 +145,7 @@ def test_document_takes_derived_objects_along(cli: CommandLine, operation: dict[
     assert (len(find_ids(cli, "LabHost")), find_ids(cli, *DERIVED)) == (1, [])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.usefixtures("creating_run")
 @pytest.mark.parametrize("decision", ["approve", "reject"])

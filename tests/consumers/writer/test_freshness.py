@@ -152,6 +152,7 @@ async def test_stale_batch_ends_run_and_resume_checks_again(lab: Pipeline) -> No
     assert lab.body("run.resumed")["freshness"] == {"mode": "objects", "result": "fresh"}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("written", [False, True])
 async def test_unknown_outcomes_of_steps_and_reverse_links_are_expected(lab: Pipeline, written: bool) -> None:

@@ -237,6 +237,7 @@ async def test_fault_that_no_probe_shows_releases_the_lease_ever_more_rarely(
     assert epochs == [2, 3, 3, 4]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_writer_that_keeps_crashing_is_reported_and_backs_off(
     harness: Harness, monkeypatch: pytest.MonkeyPatch

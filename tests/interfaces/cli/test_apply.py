@@ -426,6 +426,7 @@ def inherited_sighup(handler: signal.Handlers) -> Iterator[None]:
         signal.signal(signal.SIGHUP, previous)
 
 
+@pytest.mark.long
 def test_command_under_nohup_ignores_a_hangup(cli: CommandLine) -> None:
     cli.source(*({"name": f"tag-{index}"} for index in range(10)))
     planned = cli.plan()

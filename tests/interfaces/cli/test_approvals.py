@@ -33,6 +33,7 @@ def waiting(cli: CommandLine) -> str:
     return str(run["run_id"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str, approver: dict[str, str]) -> None:
     again = cli.sync(*PRUNE, code=7)
@@ -51,6 +52,7 @@ def test_waiting_plan_is_applied_by_its_approval(cli: CommandLine, waiting: str,
     assert (cli.read(0, *approve, **approver)["state"], cli.mutations()) == ("applied", 4)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_pass_without_prune_mentions_the_deletes_that_wait(cli: CommandLine, waiting: str) -> None:
     mention = f"still wait for a decision. See `apply-ledger show {waiting}`"
@@ -60,6 +62,7 @@ def test_pass_without_prune_mentions_the_deletes_that_wait(cli: CommandLine, wai
     assert mention not in cli.expect(7, *SYNC, *PRUNE)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_rejected_change_is_skipped_until_the_rejection_is_lifted(
     cli: CommandLine, waiting: str, approver: dict[str, str]
@@ -86,6 +89,7 @@ def test_approve_at_a_terminal_asks_before_it_lifts_a_rejection(
         assert (done.returncode, "in use" in done.stderr, result in done.stderr) == (code, True, True), done.stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
@@ -103,6 +107,7 @@ def test_committer_rejects_one_change_and_releases_the_rest(cli: CommandLine) ->
     assert (applied["state"], applied["releaser"]["name"], cli.mutations()) == ("applied", "ada", 4)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_pass_without_writes_supersedes_a_waiting_delete(cli: CommandLine, waiting: str) -> None:
     cli.source(*make_tags("abc"))

@@ -64,6 +64,7 @@ def test_folder_with_other_files_is_not_a_ledger(cli: CommandLine, command: str)
     assert "that this user can read" in cli.expect(1, command, APPLY_LEDGER_DATA_DIR=str(cli.folder))
 
 
+@pytest.mark.long
 def test_only_the_command_that_creates_a_ledger_announces_it(cli: CommandLine, private_cli_database: Path) -> None:
     cli.data_dir = private_cli_database
     cli.source(*make_tags("a"))
@@ -72,6 +73,7 @@ def test_only_the_command_that_creates_a_ledger_announces_it(cli: CommandLine, p
     assert "new ledger" not in cli.expect(0, *SYNC)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_down_needs_force_while_the_database_is_in_use(
     cli: CommandLine, private_cli_database: Path, monkeypatch: pytest.MonkeyPatch
@@ -88,6 +90,7 @@ async def test_down_needs_force_while_the_database_is_in_use(
     assert "was not running" in cli.expect(0, "down")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_up_starts_its_database_again_or_exits_with_an_error(
     cli: CommandLine, private_cli_database: Path
@@ -117,6 +120,7 @@ async def test_up_starts_its_database_again_or_exits_with_an_error(
     assert "Traceback" not in log.read_text()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_up_prints_the_settings_that_schedule_the_syncs_of_its_folder(
     cli: CommandLine, private_cli_database: Path

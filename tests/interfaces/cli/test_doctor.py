@@ -237,6 +237,7 @@ def test_every_destination_sync_and_receiver_of_the_settings_is_checked(cli: Com
     assert "CHAT_URL is unset" in receiver
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_and_doctor_name_a_setting_that_was_removed_from_the_file(cli: CommandLine) -> None:
     cli.declare("max_deletes = 10000", "require_scope = false", "require_approval = { deletes = true }")
@@ -261,6 +262,7 @@ def test_service_that_signs_no_checkpoints_is_a_warning(cli: CommandLine) -> Non
     assert "A worker signs checkpoints with 'service'" in cli.expect(0, "doctor")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_token_that_expires_soon_is_reported_until_it_has_a_successor(
     cli: CommandLine, private_cli_database: Path

@@ -116,6 +116,7 @@ def test_pass_counts_unclaimed_objects_and_plan_lists_them(cli: CommandLine) -> 
     assert "3 objects in Infrahub that no source supplies" in cli.expect(0, "sync", "--yes")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_old_run_loses_its_directory_and_can_still_be_shown_and_reverted(cli: CommandLine) -> None:
     runs = []

@@ -20,6 +20,7 @@ def elsewhere(cli: CommandLine) -> CommandLine:
     return replace(cli, folder=folder)
 
 
+@pytest.mark.long
 def test_worker_applies_the_plans_of_another_folder(cli: CommandLine, elsewhere: CommandLine) -> None:
     cli.expect(0, "commit", *reviewed(cli.plan()))
     with run_worker(elsewhere) as worker:
@@ -28,6 +29,7 @@ def test_worker_applies_the_plans_of_another_folder(cli: CommandLine, elsewhere:
         assert cli.sync()["run"]["updated"] == 3
 
 
+@pytest.mark.long
 def test_held_plan_is_approved_from_another_folder(cli: CommandLine, elsewhere: CommandLine) -> None:
     cli.sync()
     cli.source(*make_tags("a"))

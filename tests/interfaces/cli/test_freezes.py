@@ -36,6 +36,7 @@ def read_halts(cli: CommandLine, *options: str) -> str:
     return report.partition('<section id="freezes">')[2].partition("</section>")[0]
 
 
+@pytest.mark.long
 def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) -> None:
     own.expect(64, "freeze", "--reason", " ")
     own.expect(64, "freeze", "--reason", "FREEZE-1", "--branch", "mistyped")
@@ -65,6 +66,7 @@ def test_freeze_halts_all_writes_and_is_recorded_like_a_pause(own: CommandLine) 
     assert read_halts(own, "--from", "7") == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["sync", "sync --document", "apply"])
 def test_source_is_not_in_sync_until_its_refused_change_has_arrived(own: CommandLine, command: str) -> None:
     def prepare(names: str) -> tuple[str, ...]:
@@ -89,6 +91,7 @@ def test_source_is_not_in_sync_until_its_refused_change_has_arrived(own: Command
     assert read_state() == "in_sync"
 
 
+@pytest.mark.long
 def test_only_mine_keeps_a_freeze_that_somebody_else_has_set_or_repeated(own: CommandLine) -> None:
     for actors, code in ((["ada", "cron"], 8), (["cron", "ada"], 8), (["cron", "cron"], 0), ([], 0)):
         for actor in actors:
@@ -113,6 +116,7 @@ def freeze_during_sync(own: CommandLine) -> Any:
     return run
 
 
+@pytest.mark.long
 def test_drift_does_not_take_the_writes_of_a_frozen_run_for_edits(own: CommandLine) -> None:
     run_id = freeze_during_sync(own)["run_id"]
     own.expect(0, "freeze", "--reason", "INC-2")  # The last event is no longer a write.
@@ -123,6 +127,7 @@ def test_drift_does_not_take_the_writes_of_a_frozen_run_for_edits(own: CommandLi
     assert own.read(0, "drift") == []
 
 
+@pytest.mark.long
 def test_sync_that_is_writing_exits_with_8_and_the_rest_is_checked_afterwards(own: CommandLine) -> None:
     run = freeze_during_sync(own)
     assert [item["status"] for item in own.read(0, "runs")] == ["frozen", "applied"]

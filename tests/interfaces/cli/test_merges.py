@@ -197,6 +197,7 @@ def test_any_unique_value_can_be_taken_after_the_fork(tmp_path: Path, cli_databa
     assert "an object with the same description exists on the default branch" in planned["findings"][0]["message"]
 
 
+@pytest.mark.long
 def test_blame_on_a_branch_shows_what_it_inherits(cli: CommandLine, store: SandboxStore) -> None:
     first = sync(cli, "main", make_tags("a"))
     store.create_branch("work")
@@ -260,6 +261,7 @@ def test_part_of_a_merged_run_is_reverted_on_the_default_branch(cli: CommandLine
     assert cli.read(0, "runs", "show", run_id)["reverted_by"] == [revert["run"].rpartition("/")[2]]
 
 
+@pytest.mark.long
 def test_revert_on_a_branch_leaves_out_keys_that_were_taken_after_the_fork(
     cli: CommandLine, store: SandboxStore
 ) -> None:
@@ -284,6 +286,7 @@ def test_run_on_a_deleted_branch_cannot_be_reverted(cli: CommandLine, store: San
     assert "deleted without a merge" in cli.expect(64, "revert", run_id)
 
 
+@pytest.mark.long
 def test_merged_proposal_is_blamed_exported_and_reverted_through_a_new_one(
     cli: CommandLine, store: SandboxStore
 ) -> None:
@@ -306,6 +309,7 @@ def test_merged_proposal_is_blamed_exported_and_reverted_through_a_new_one(
     assert read_tags(store) == {"a": "old"}
 
 
+@pytest.mark.long
 def test_merge_names_its_proposal_before_infrahub_has_published_the_event(
     cli: CommandLine, store: SandboxStore
 ) -> None:

@@ -27,6 +27,7 @@ def test_filtered_row_is_explained_in_text_and_json(cli: CommandLine) -> None:
     assert [item["outcome"] for item in cli.plan("--only", "a", "--only", "b")["selected"]] == ["create", "filtered"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_partial_pass_leaves_the_state_of_the_sync(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"), {"name": None})
@@ -41,6 +42,7 @@ def test_partial_pass_leaves_the_state_of_the_sync(cli: CommandLine) -> None:
     assert (after["problems"], after["last_success"]) == (before["problems"], before["last_success"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("other_rows", "state"),
@@ -66,6 +68,7 @@ def test_partial_pass_keeps_in_sync_only_if_nothing_else_differs(
     assert read_status(cli)["state"] == "in_sync"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_partial_pass_replaces_only_selected_waiting_changes(cli: CommandLine) -> None:
     cli.declare('require_approval = "always"')
@@ -88,6 +91,7 @@ def test_partial_pass_warns_that_its_request_has_other_changes(cli: CommandLine)
     assert "also has other changes" not in cli.expect(7, *SYNC)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_approved_partial_delete_does_not_confirm_changed_settings(cli: CommandLine) -> None:
     cli.source(*make_tags("abcde"))

@@ -30,6 +30,7 @@ def test_conflict_is_listed_until_the_sources_agree(cli: CommandLine) -> None:
     assert cli.read(0, "conflicts", "--all", "--branch", cli.branch) == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(("preferred", "value"), [("first", "warm"), ("second", "scorching")])
 def test_printed_line_of_precedence_settles_a_conflict(cli: CommandLine, preferred: str, value: str) -> None:
@@ -60,6 +61,7 @@ def test_blame_and_conflicts_break_no_word_at_80_columns(cli: CommandLine, monke
     assert re.search(r'network-discovery +"another description" +open', conflicts)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
     cli.declare('precedence.fields.BuiltinTag.description = ["netbox"]')
@@ -71,6 +73,7 @@ def test_effects_of_precedence_are_explained(cli: CommandLine) -> None:
     assert "applying this plan removes the precedence" in sync_as(cli, "library", "b")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_field_that_is_changed_back_is_a_problem(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
@@ -127,6 +130,7 @@ def test_release_counts_the_released_values_that_it_stops_protecting(cli: Comman
     assert "objects: 2, owned fields: 2, released values: 2" in output
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_new_on_drift_is_recorded_without_a_change_and_survives_a_transfer(cli: CommandLine) -> None:
     node = cli.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=cli.branch)
@@ -141,6 +145,7 @@ def test_new_on_drift_is_recorded_without_a_change_and_survives_a_transfer(cli: 
     assert drift["current"] == "edited"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_documented_restore_of_a_snapshot_leaves_no_rival_source(cli: CommandLine) -> None:
     cli.source(*make_tags("abcde"))

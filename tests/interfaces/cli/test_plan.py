@@ -215,6 +215,7 @@ def test_settings_select_and_restrict_the_destination_of_a_document(cli: Command
     assert "Several destinations" in cli.expect(1, "snapshot")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_tutorial_on_documents_prints_what_it_shows(cli: CommandLine) -> None:
     shutil.copytree(ROOT / "examples/documents", cli.folder, dirs_exist_ok=True)
@@ -248,6 +249,7 @@ def test_print_of_a_source_goes_to_stderr(
     assert "counting" in result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_output_of_a_subprocess_goes_to_stderr() -> None:
     code = """

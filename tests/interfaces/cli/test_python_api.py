@@ -32,6 +32,7 @@ async def test_example_plans_and_applies(capsys: pytest.CaptureFixture[str]) -> 
     assert applied.startswith("applied: 2 of 2 operations")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_application_syncs_approves_audits_and_reverts(cli: CommandLine) -> None:
     token = cli.read(0, "token", "create", cli.branch, "--role", "approver")["token"]

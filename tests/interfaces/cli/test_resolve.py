@@ -108,6 +108,7 @@ async def test_each_object_gets_the_chosen_value_and_both_syncs_are_in_sync(site
     assert "owner, chosen by ada (unverified user)" in site.cli.expect(0, "blame", "a")
 
 
+@pytest.mark.long
 async def test_only_the_chosen_write_names_the_person_and_is_found_by_the_ticket(
     site: Installation, server: Served
 ) -> None:
@@ -157,6 +158,7 @@ async def test_resolved_conflict_needs_no_attention_before_the_next_pass(
     assert await get_states(site) == {"sheet": "in_sync", "tags": "pending"}
 
 
+@pytest.mark.long
 async def test_choice_outlasts_a_rename_transfers_and_a_rebuild_and_is_in_an_export(site: Installation) -> None:
     resolve(site, "tags", "LabTag", "A", "name=b")
     for old, new, description in (("sheet", "assets", "wrong"), ("tags", "scan", "right")):
@@ -188,6 +190,7 @@ async def test_chosen_name_renames_the_object(site: Installation) -> None:
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
 
 
+@pytest.mark.long
 async def test_chosen_values_are_proposed_and_a_changed_mind_withdraws_one(site: Installation) -> None:
     proposals = site.cli.sandbox.store.proposed_changes
     resolve(site, "tags", "a", "b")
@@ -214,6 +217,7 @@ async def request_approval(site: Installation) -> str:
     return run
 
 
+@pytest.mark.long
 async def test_chooser_can_approve_neither_the_request_nor_its_remainder(site: Installation) -> None:
     run = await request_approval(site)
     ada, bob = [SecretStr((await create_token(site.context, name, Role.APPROVER)).text) for name in ("Ada", "Bob")]
@@ -230,6 +234,7 @@ async def test_chooser_can_approve_neither_the_request_nor_its_remainder(site: I
     assert site.read() == {"a": "right", "b": "wrong"}
 
 
+@pytest.mark.long
 async def test_choice_and_its_request_lapse_if_the_source_states_another_value(site: Installation) -> None:
     await request_approval(site)
     write(site, "tags", "unseen")
@@ -246,6 +251,7 @@ async def test_revert_of_the_write_opens_the_conflict_again(site: Installation) 
     assert site.read() == {"a": "wrong", "b": "wrong"}
 
 
+@pytest.mark.long
 @pytest.mark.rules("G12")
 async def test_masked_value_is_chosen_by_its_field_and_never_shown(site: Installation, server: Served) -> None:
     for source, description in (("sheet", "wrong"), ("tags", "right")):
@@ -341,6 +347,7 @@ async def test_choice_for_a_paused_sync_leads_to_its_controls(site: Installation
     assert f'href="/syncs/{NAME}"' in page
 
 
+@pytest.mark.long
 async def test_chosen_value_waits_if_it_would_undo_a_protected_edit(site: Installation) -> None:
     file = get_file(site, "tags")
     file.write_text(file.read_text() + "on_drift: hold\n")
@@ -356,6 +363,7 @@ async def test_chosen_value_waits_if_it_would_undo_a_protected_edit(site: Instal
     assert await get_states(site) == {"sheet": "in_sync", "tags": "in_sync"}
 
 
+@pytest.mark.long
 async def test_token_resolves_under_its_name_unless_it_is_bound_to_a_source(site: Installation, server: Served) -> None:
     bound = await create_token(site.context, "team", Role.OPERATOR, sources=["tags"])
     body = {
@@ -378,6 +386,7 @@ async def test_token_resolves_under_its_name_unless_it_is_bound_to_a_source(site
     assert "chosen by the operator (token)" in site.cli.expect(0, "blame", "a")
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_values_are_chosen_together_and_singly_on_a_phone(site: Installation, server: Served) -> None:
     async with listening(server) as origin, chromium() as browser, open_window(browser, origin) as window:
@@ -409,6 +418,7 @@ async def test_values_are_chosen_together_and_singly_on_a_phone(site: Installati
     assert site.read() == {"a": "right", "b": "wrong"}
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_refresh_keeps_the_typed_reason_and_lets_the_shown_pause_end(site: Installation, server: Served) -> None:
     await declare_sync(site.context, site.app.settings.sync[0])

@@ -37,6 +37,7 @@ def check_commands(cli: CommandLine, transcript: str) -> None:
         check_output(cli.expect(0, *arguments), shown)
 
 
+@pytest.mark.long
 def test_tutorial_prints_what_it_shows(newcomer: CommandLine) -> None:
     folder = newcomer.folder
     shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
@@ -50,6 +51,7 @@ def test_tutorial_prints_what_it_shows(newcomer: CommandLine) -> None:
     assert newcomer.sandbox.store.count("DcimDevice") == 3
 
 
+@pytest.mark.long
 def test_each_step_of_one_device_records_the_events_that_its_tutorial_shows(newcomer: CommandLine) -> None:
     folder = newcomer.folder
     shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)

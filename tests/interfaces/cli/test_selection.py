@@ -126,6 +126,7 @@ def test_name_selects_a_sync_of_the_folder(cli: CommandLine) -> None:
     assert cli.read(0, "status", name)["state"] == "in_sync"
 
 
+@pytest.mark.long
 def test_status_of_an_entry_shows_a_manual_pass_before_any_worker_has_run(cli: CommandLine) -> None:
     name = f"{cli.branch}-nightly"
     cli.source(*make_tags("ab"), name=cli.branch)
@@ -199,6 +200,7 @@ def count_deletes(cli: CommandLine, *options: str) -> tuple[int, bool]:
     return (planned["held"] or planned)["deletes_count"], "Add --prune" in result.stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_entry_prunes_by_hand_only_under_a_recorded_rule(site: Installation) -> None:
     cli = site.cli

@@ -33,6 +33,7 @@ def test_repeated_sync_writes_and_records_nothing(cli: CommandLine) -> None:
     assert json.loads((cli.folder / "runs/tags/last-successful-rowcounts.json").read_text()) == {"BuiltinTag": 2}
 
 
+@pytest.mark.long
 def test_sync_applies_only_after_confirmation(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"))
     for typed, terminal, code, mutations in (("y\n", False, 64, 0), ("\n", True, 3, 0), ("y\n", True, 0, 2)):
@@ -46,6 +47,7 @@ def answer(cli: CommandLine, answers: str, *arguments: str) -> subprocess.Comple
     return run_main(arguments, cwd=cli.folder, env=cli.environment, stdin="\n".join(answers), terminal=True)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
@@ -59,6 +61,7 @@ def test_second_question_releases_what_a_guard_holds(cli: CommandLine) -> None:
     assert cli.read(0, "runs", "show", unattended["held_run"]["run_id"])["releaser"]["name"] == "ada"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_first_question_says_that_held_changes_follow(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
@@ -75,6 +78,7 @@ def test_question_about_a_plan_without_writes_offers_to_record_it(cli: CommandLi
     assert "Record this plan" in answer(cli, "y", *SYNC[:-1]).stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) -> None:
     cli.declare("require_approval = { deletes = true }")
@@ -88,6 +92,7 @@ def test_second_question_is_not_asked_for_what_a_rule_holds(cli: CommandLine) ->
     assert "must wait" not in answer(cli, "y", *SYNC[:-1], "--prune").stdout  # It already waits.
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_second_question_does_not_release_other_changes_than_it_shows(cli: CommandLine) -> None:
     cli.source(*make_tags("abcde"))
@@ -111,6 +116,7 @@ def test_document_deletes_only_with_prune(
     assert cli.mutations() == mutations
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_forbidden_deletes_are_refused_before_the_commit(cli: CommandLine) -> None:
     cli.source(*make_tags("abc"))
@@ -149,6 +155,7 @@ def test_address_in_the_environment_overrides_the_file_with_a_warning(cli: Comma
     assert "although the configuration file has http://other.invalid" in cli.expect(0, *PLAN)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_audit_report_lists_a_guard_that_an_option_has_waived(cli: CommandLine) -> None:
     history = ("history", "--output", "html", "--url", cli.sandbox.url, "--branch", cli.branch)

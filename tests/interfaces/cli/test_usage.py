@@ -82,6 +82,7 @@ def test_help_imports_no_heavy_library() -> None:
     assert not {"asyncpg", "opentelemetry.sdk", "pyarrow", "fastapi", "httpx", "pydantic", "rich"} & loaded
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_sync_starts_without_the_modules_that_an_idle_pass_does_not_need() -> None:
     code = "import sys, ledger.cli.sync, ledger.app.sync.passes; print(*sys.modules)"

@@ -76,6 +76,7 @@ def scene(service: Service, tmp_path: Path, request: pytest.FixtureRequest) -> S
     return Scene(ada, mallory, grace, ada.plan(), mallory.plan())
 
 
+@pytest.mark.long
 @pytest.mark.rules("G1")
 def test_id_that_is_the_ending_of_another_run_is_ambiguous(scene: Scene) -> None:
     grace, ending = scene.grace, "f" + scene.honest["run_id"][-7:]  # It needs a letter.
@@ -112,6 +113,7 @@ def test_id_of_a_reviewed_plan_does_not_approve_another_plan(scene: Scene) -> No
     assert scene.ada.mutations() == 0
 
 
+@pytest.mark.long
 @pytest.mark.rules("G1")
 def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan(scene: Scene) -> None:
     grace, run_id, other = scene.grace, scene.honest["run_id"], f"{scene.ada.branch}-other"
@@ -134,6 +136,7 @@ def test_run_on_another_destination_is_approved_only_by_naming_that_and_its_plan
     assert grace.read(0, "approve", *suggested, *scene.hostile_checksum)["applied"] == 1
 
 
+@pytest.mark.long
 def test_checksum_selects_an_exact_id_unless_a_longer_one_has_the_same_plan(scene: Scene) -> None:
     ending = scene.honest["run_id"][-8:]
     scene.ada.expect(7, "apply", *reviewed(scene.honest))

@@ -106,6 +106,7 @@ def work_for_a_day(service: Service, cli: CommandLine) -> list[str]:
     return session.read_without_names()
 
 
+@pytest.mark.long
 def test_day_of_a_team_is_the_same_with_a_login_and_with_a_token(service: Service, tmp_path: Path) -> None:
     with_login = work_for_a_day(service, service.add_team(tmp_path / "login", has_token=False))
     with_token = work_for_a_day(service, service.add_team(tmp_path / "token"))
@@ -230,6 +231,7 @@ def test_configuration_file_is_refused_where_the_server_reads_the_destination(te
         assert "cannot be used with a token" in team.cli.expect(64, *command, "--config-file", "config.yml")
 
 
+@pytest.mark.long
 def test_approver_rejects_one_change_approves_the_rest_and_lifts_the_rejection(
     service: Service, tmp_path: Path
 ) -> None:
@@ -254,6 +256,7 @@ def test_approver_rejects_one_change_approves_the_rest_and_lifts_the_rejection(
     assert "is lifted" in cli.expect(0, *lift, "--yes")
 
 
+@pytest.mark.long
 def test_one_keep_is_lifted_alone_unless_the_server_is_too_old(
     service: Service, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -287,6 +290,7 @@ def test_one_keep_is_lifted_alone_unless_the_server_is_too_old(
     assert cli.read(0, "runs", "show", waiting)["approval"]["state"] == "rejected"
 
 
+@pytest.mark.long
 def test_run_is_stopped_and_reverted_by_a_team_that_uses_an_alias(service: Service, tmp_path: Path) -> None:
     cli = service.add_team(tmp_path)
     cli.variables["INFRAHUB_ADDRESS"] = to_alias(cli.sandbox.url)
@@ -346,6 +350,7 @@ def test_server_carries_out_no_command_of_another_candidate(service):
     assert freezes == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["sync", "commit"])
 def test_source_is_not_in_sync_after_a_freeze_has_refused_it(service: Service, tmp_path: Path, command: str) -> None:
     cli = service.add_team(tmp_path)

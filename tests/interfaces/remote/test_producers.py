@@ -72,6 +72,7 @@ def producer(request: pytest.FixtureRequest) -> CommandLine:
 # Both backends
 
 
+@pytest.mark.long
 def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine) -> None:
     configuration, rows = producer.folder / "config.yml", producer.folder / "data/tags.jsonl"
     configuration.write_text(configuration.read_text() + "track_renames: true")
@@ -83,6 +84,7 @@ def test_passes_create_rename_and_then_have_nothing_to_do(producer: CommandLine)
     assert producer.mutations() == 4
 
 
+@pytest.mark.long
 def test_server_learns_of_unmapped_columns(remote: CommandLine) -> None:
     sheet = remote.folder / "tags.csv"
     sheet.write_text("name\na\n")
@@ -94,6 +96,7 @@ def test_server_learns_of_unmapped_columns(remote: CommandLine) -> None:
     assert remote.read(0, "status", "sheet")["unmapped"] == {"config_file": "config.yml", "columns": columns}
 
 
+@pytest.mark.long
 def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) -> None:
     tag = remote.sandbox.store.create("BuiltinTag", {"name": "a"}, branch=remote.branch)
     command = ("apply", *reviewed(remote.plan()), "--freshness", "none")
@@ -104,6 +107,7 @@ def test_repeated_apply_resumes_its_run_through_the_server(remote: CommandLine) 
     assert "The run was not retried" in remote.expect(4, *command)
 
 
+@pytest.mark.long
 def test_producer_learns_what_has_used_an_allowance_and_holds_only_the_excess(cli: CommandLine, tmp_path: Path) -> None:
     cli.declare('require_approval.fields."BuiltinTag.description" = { more_than = 1 }')
     tokens = run_in_thread(make_tokens({"admin": cli.get_dsns().admin}))
@@ -130,6 +134,7 @@ def test_entry_does_not_prune_by_a_rule_that_only_the_producer_has(remote: Comma
     assert "Add --prune" in remote.expect(0, "plan", "tags")
 
 
+@pytest.mark.long
 def test_producer_counts_adopted_objects_or_asks_about_them(service: Service, remote: CommandLine) -> None:
     remote.sandbox.store.create("BuiltinTag", {"name": "c"}, branch=remote.branch)
     remote.sync()
@@ -149,6 +154,7 @@ def test_producer_counts_adopted_objects_or_asks_about_them(service: Service, re
     assert "chose to keep 1 object" in remote.expect(0, "status")
 
 
+@pytest.mark.long
 def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: CommandLine) -> None:
     configuration, rows = remote.folder / "config.yml", remote.folder / "data/tags.jsonl"
     configuration.write_text(configuration.read_text() + "track_renames: true")
@@ -161,6 +167,7 @@ def test_server_remembers_a_missing_row_and_holds_the_reuse_of_its_id(remote: Co
     assert remote.mutations() == 3
 
 
+@pytest.mark.long
 def test_server_finds_the_former_values_of_rows_in_several_requests(
     remote: CommandLine, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -181,6 +188,7 @@ def test_server_finds_the_former_values_of_rows_in_several_requests(
     assert remote.mutations() == 3
 
 
+@pytest.mark.long
 def test_plan_names_the_author_of_an_edit_in_the_source(remote: CommandLine) -> None:
     with serve_sites(remote.folder) as server:
         remote.sync()
@@ -189,6 +197,7 @@ def test_plan_names_the_author_of_an_edit_in_the_source(remote: CommandLine) -> 
     assert 'in netbox: ada, "CHG-77"' in remote.expect(0, "blame", "ams", "--branch", remote.branch)
 
 
+@pytest.mark.long
 def test_grace_period_is_dated_by_the_server(remote: CommandLine) -> None:
     remote.sync()
     remote.source(*make_tags("ab"))
@@ -199,6 +208,7 @@ def test_grace_period_is_dated_by_the_server(remote: CommandLine) -> None:
     assert remote.mutations() == 3
 
 
+@pytest.mark.long
 @pytest.mark.rules("G7")
 def test_plan_is_checked_committed_and_applied_once(producer: CommandLine) -> None:
     planned = producer.plan()
@@ -211,6 +221,7 @@ def test_plan_is_checked_committed_and_applied_once(producer: CommandLine) -> No
     assert producer.mutations() == 3
 
 
+@pytest.mark.long
 def test_overtaken_plan_is_shown_and_refused_as_stale(producer: CommandLine) -> None:
     older = producer.plan()
     producer.source(*make_tags("d"))
@@ -219,6 +230,7 @@ def test_overtaken_plan_is_shown_and_refused_as_stale(producer: CommandLine) -> 
     assert producer.read(ExitCode.STALE, "apply", *reviewed(older))["state"] == "refused"
 
 
+@pytest.mark.long
 def test_second_source_sees_what_the_first_owns(producer: CommandLine) -> None:
     producer.sync()
     producer.source(*make_tags("a", "other"), name="rival")
@@ -228,6 +240,7 @@ def test_second_source_sees_what_the_first_owns(producer: CommandLine) -> None:
     assert "reads the same source as 'tags'" in producer.plan()["warnings"][0]
 
 
+@pytest.mark.long
 def test_producer_loads_what_others_own_on_the_default_branch(cli: CommandLine, tmp_path: Path) -> None:
     with RunningSandbox(SCHEMA, token=TOKEN) as sandbox:
         host = replace(cli, sandbox=sandbox, branch="main")
@@ -245,6 +258,7 @@ def test_producer_loads_what_others_own_on_the_default_branch(cli: CommandLine, 
             assert "reads the same source as 'tags'" in remote.plan()["warnings"][0]
 
 
+@pytest.mark.long
 def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> None:
     producer.sync()
     producer.source(*make_tags("ab"))
@@ -252,6 +266,7 @@ def test_dropped_row_is_recorded_once_and_then_pruned(producer: CommandLine) -> 
     assert producer.sync("--prune")["run"]["deleted"] == 1
 
 
+@pytest.mark.long
 def test_problems_of_a_remote_pass_are_listed_without_its_files(remote: CommandLine, service: Service) -> None:
     remote.source(*make_tags("a"), *[{"name": None}] * 4)
     run = remote.sync("--continue-on-error")["run"]
@@ -262,6 +277,7 @@ def test_problems_of_a_remote_pass_are_listed_without_its_files(remote: CommandL
     assert review["totals"] == {"create": 1, "skip": 4}
 
 
+@pytest.mark.long
 def test_too_many_deletes_of_a_remote_document_wait_for_an_approver(remote: CommandLine) -> None:
     for number in range(101):
         remote.sandbox.store.create("BuiltinTag", {"name": f"tag{number}"}, branch=remote.branch)
@@ -272,6 +288,7 @@ def test_too_many_deletes_of_a_remote_document_wait_for_an_approver(remote: Comm
     assert (request["needs_approver"], [hold["limit"] for hold in request["holds"]]) == (True, [100])
 
 
+@pytest.mark.long
 def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: CommandLine) -> None:
     producer.source(*make_tags("abcdefghijkl"))
     producer.sync()
@@ -286,6 +303,7 @@ def test_held_changes_wait_once_and_are_released_at_a_terminal(producer: Command
     assert producer.read(0, "runs", "show", held["run_id"])["deleted"] == 11
 
 
+@pytest.mark.long
 def test_manual_edit_is_kept_at_a_terminal(producer: CommandLine) -> None:
     producer.sync()
     node_id = producer.read(0, "history", "--branch", producer.branch)[0]["node_id"]
@@ -345,6 +363,7 @@ def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine
     assert {path.name for path in (service.host.folder / "runs").iterdir()} == {".dashboard-url", ".receipts"}
 
 
+@pytest.mark.long
 def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
     remote.branch = "main"
     remote.source(*make_tags("p"), name="proposing")
@@ -352,6 +371,7 @@ def test_open_proposal_is_not_repeated(remote: CommandLine) -> None:
     assert remote.sync("--propose")["outcome"] == "duplicate"
 
 
+@pytest.mark.long
 def test_restored_infrahub_is_noticed_from_past_writes(remote: CommandLine) -> None:
     remote.branch = "main"
     remote.source(*make_tags("xyz"), name="restored")
@@ -364,6 +384,7 @@ def test_restored_infrahub_is_noticed_from_past_writes(remote: CommandLine) -> N
     assert "1 deleted object came back" in remote.expect(0, *PLAN, "--prune")
 
 
+@pytest.mark.long
 def test_value_of_a_replaced_object_is_held(remote: CommandLine) -> None:
     store, branch = remote.sandbox.store, remote.branch
     mapping = [entry("BuiltinTag", "tags", ["name"], mapped("name"), mapped("description"), update_only=True)]
@@ -388,6 +409,7 @@ def run_workflow_job(remote: CommandLine, job: str, token: str) -> int:
     return subprocess.call(["bash", "-eo", "pipefail", "-c", script], cwd=remote.folder, env=environment)
 
 
+@pytest.mark.long
 def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, service: Service) -> None:
     shutil.copytree(ROOT / "examples/documents/network", remote.folder / "network")
     for job, role in (("plan", Role.AUDITOR), ("apply", Role.OPERATOR)):
@@ -397,6 +419,7 @@ def test_example_workflow_shows_a_plan_and_then_applies_it(remote: CommandLine, 
     assert remote.mutations() > 0
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("setting", "code"),
     [
@@ -415,6 +438,7 @@ def test_example_workflow_fails_only_if_a_plan_would_be_refused(cli: CommandLine
     assert run_workflow_job(cli, "plan", token="") == code
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("job", ["plan", "apply"])
 def test_example_workflow_fails_if_another_source_owns_a_different_value(cli: CommandLine, job: str) -> None:
     cli.source({"name": "core", "description": "theirs"})
@@ -434,6 +458,7 @@ def test_refused_requests_are_logged_by_default(service: Service) -> None:
     assert [(entry["status"], entry["token"]) for entry in entries] == [(401, None), (403, parse_token_id(token))]
 
 
+@pytest.mark.long
 def test_sync_gives_up_while_an_earlier_run_is_running(remote: CommandLine) -> None:
     remote.sync()
     remote.source(*make_tags("abc", "wrong"))

@@ -212,6 +212,7 @@ async def test_only_an_operator_of_the_source_changes_anything(uploader: Uploade
                 assert (await client.post(f"{BASE}/producer/{path}", json=body, headers=headers)).status_code == 403
 
 
+@pytest.mark.long
 async def test_producer_can_report_a_whole_inventory_as_missed(uploader: Uploader) -> None:
     commit, _ = await uploader.plan()
     fingerprints = {f"{number:036}": f"{number:016}" for number in range(100_000)}
@@ -250,6 +251,7 @@ async def test_only_an_equal_message_commits_an_upload(uploader: Uploader, token
     assert "valid token" in await publish(commits[1])
 
 
+@pytest.mark.long
 async def test_upload_stays_for_as_long_as_its_run_may_be_applied(
     uploader: Uploader, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -327,6 +329,7 @@ async def test_command_without_a_worker_removes_its_upload(uploader: Uploader) -
     assert not await ledger.uploads.has_files(commit)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_failing_schedule_keeps_only_its_latest_uploads(uploader: Uploader) -> None:
     uploader.site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, write=False, count=None))

@@ -58,6 +58,7 @@ async def _create_token(dsns: dict[str, str], name: str, seconds: float | None =
     return token.token_id, token.text
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) -> None:
     paths = writable.server.app.openapi()["paths"]
@@ -74,6 +75,7 @@ async def test_each_endpoint_admits_exactly_its_roles(writable: WritableSite) ->
                     assert status < 500, path
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_each_page_admits_exactly_its_roles(writable: WritableSite) -> None:
     endpoints: list[tuple[str, str]] = []

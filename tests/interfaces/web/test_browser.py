@@ -62,6 +62,7 @@ async def test_timeline_of_a_run_is_not_cut_off_on_a_phone(window: MonitoredPage
     assert hidden_width == 0
 
 
+@pytest.mark.long
 async def test_chart_shows_a_failure_and_a_bar_leads_to_its_runs(window: MonitoredPage) -> None:
     page = window.page
     await window.open("/?period=30d")
@@ -88,6 +89,7 @@ async def test_menu_has_the_roles_the_theme_and_the_logout(window: MonitoredPage
     await expect(page.get_by_role("button", name="Log out")).to_be_hidden()
 
 
+@pytest.mark.long
 async def test_search_leads_to_an_object(window: MonitoredPage) -> None:
     page = window.page
     await window.open("/runs")
@@ -99,6 +101,7 @@ async def test_search_leads_to_an_object(window: MonitoredPage) -> None:
     await window.require_clean()
 
 
+@pytest.mark.long
 async def test_approver_approves_a_plan(window: MonitoredPage, writable: WritableSite) -> None:
     plan = make_small_plan("run-approved")
     await writable.recording.commit(plan)
@@ -113,6 +116,7 @@ async def test_approver_approves_a_plan(window: MonitoredPage, writable: Writabl
         await approver.require_clean()
 
 
+@pytest.mark.long
 async def test_buttons_stay_within_reach_in_a_long_list_but_follow_it_on_a_phone(
     window: MonitoredPage, writable: WritableSite
 ) -> None:
@@ -134,6 +138,7 @@ async def test_buttons_stay_within_reach_in_a_long_list_but_follow_it_on_a_phone
         await expect(button).not_to_be_in_viewport()
 
 
+@pytest.mark.long
 async def test_ticks_survive_every_way_of_changing_the_list(window: MonitoredPage, writable: WritableSite) -> None:
     plan = make_covered_plan("run-ticked", "run-ticked", [tag(f"tag-{number}") for number in range(60)])
     await commit(writable.recording, plan, actor="ada", reason="")
@@ -168,6 +173,7 @@ async def test_ticks_survive_every_way_of_changing_the_list(window: MonitoredPag
         await approver.require_clean()
 
 
+@pytest.mark.long
 @pytest.mark.rules("G5")
 async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, writable: WritableSite) -> None:
     page, recording, plan = window.page, writable.recording, make_small_plan("run-watched")
@@ -202,6 +208,7 @@ async def test_run_is_followed_and_resumed_by_keyboard(window: MonitoredPage, wr
     await window.require_clean()
 
 
+@pytest.mark.long
 async def test_failed_refresh_keeps_the_page_and_marks_it_stale(window: MonitoredPage) -> None:
     page = window.page
     await window.open(PAGES["run-waits"])

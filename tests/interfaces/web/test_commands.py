@@ -270,6 +270,7 @@ async def test_form_from_another_session_or_site_is_rejected(writable: WritableS
     assert await writable.list_commands("run-forged", "stop") == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_freeze_is_set_and_lifted_in_the_dashboard_and_shown_on_every_page(saved: SavedPlan) -> None:
     async with saved.server.client() as client:

@@ -130,6 +130,7 @@ async def test_overview_has_one_line_for_a_sync_and_its_page_has_the_details(sha
     assert "Row 11" not in await _get(shared, path, Role.READER)
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_pages_are_accessible(shared: Served) -> None:
     async with listening(shared) as origin, chromium() as browser, open_window(browser, origin) as window:

@@ -297,6 +297,7 @@ async def test_history_marks_a_value_that_was_written_again(site: Served) -> Non
     assert "(unchanged)" in response.text
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.rules("G8")
 async def test_verification_reports_an_edited_event(postgres: PostgresServer) -> None:

@@ -93,6 +93,7 @@ async def decide(window: MonitoredPage, button: str) -> None:
     await expect(window.page.locator("main")).to_contain_text("grace (signed in)")
 
 
+@pytest.mark.long
 @pytest.mark.browser
 @pytest.mark.timeout(300)
 async def test_visitor_decides_what_needs_attention(tmp_path: Path) -> None:

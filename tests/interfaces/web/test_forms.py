@@ -242,6 +242,7 @@ def test_every_form_in_the_templates_has_a_check() -> None:
     assert checked == forms, "Submit the new form in a function of this module, and name its template in @submits."
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_every_form_works_in_a_browser(context: Context, cli: CommandLine, private_dsns: dict[str, str]) -> None:
     expect.set_options(timeout=TIMEOUT)

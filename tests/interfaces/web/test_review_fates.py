@@ -2,6 +2,8 @@
 
 import re
 
+import pytest
+
 from ledger.app.admin.freezes import freeze_destination
 from ledger.app.tokens import Role
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
@@ -66,6 +68,7 @@ async def test_each_row_follows_the_later_decisions(net: Network, approver: Visi
     assert CABLE_MARKUP not in page.partition('id="list"')[0].partition("These objects are kept")[2].split("</ul>")[0]
 
 
+@pytest.mark.long
 async def test_request_and_remainder_link_to_the_follow_up(net: Network, approver: Visitor) -> None:
     path, remainder = await keep_sw1(net, approver)
     follow_up = await request_follow_up(net)
@@ -116,6 +119,7 @@ async def test_lifted_rejection_links_to_the_request_that_asks_again(net: Networ
     assert f'<a href="{follow_up}">See that request' in (await approver.get(path)).text
 
 
+@pytest.mark.long
 async def test_approval_deletes_nothing_while_a_hidden_group_is_ticked(net: Network, approver: Visitor) -> None:
     await net.sync()
     path = await request_deletes(net, "sw1", "sw3", "c1", "ip")
@@ -128,6 +132,7 @@ async def test_approval_deletes_nothing_while_a_hidden_group_is_ticked(net: Netw
     assert (await approver.get(BASE + path)).json()["run"]["state"] == "waiting"
 
 
+@pytest.mark.long
 async def test_request_lists_objects_that_were_kept_earlier_only_on_demand(net: Network, approver: Visitor) -> None:
     await net.sync()
     await decide(net, approver, await request_deletes(net, "spare"), "reject")

@@ -10,6 +10,7 @@ from tests.support.web.visitors import Visitor
 __all__ = ["approver", "cli_with_device_in_port_key", "net"]
 
 
+@pytest.mark.long
 async def test_group_is_rejected_across_pages_and_filters(net: Network, approver: Visitor) -> None:
     kept, retired = [f"sw3:{number}" for number in range(2, 122)], ["sw4:2", "sw4:3"]
     for name in (*kept, *retired, *(f"sw5:{number}" for number in range(2, 122))):
@@ -31,6 +32,7 @@ async def test_group_is_rejected_across_pages_and_filters(net: Network, approver
     assert [change["identity"]["name"] for change in changes] == retired
 
 
+@pytest.mark.long
 async def test_filter_finds_a_deleted_object_by_its_links(net: Network, approver: Visitor) -> None:
     net.rows["c1"]["label"] = "uplink"
     await net.sync()
@@ -41,6 +43,7 @@ async def test_filter_finds_a_deleted_object_by_its_links(net: Network, approver
     assert {change["identity"]["name"] for change in changes} == {"sw1", "uplink", "ip"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("removed", "kept", "asked_again"),
     [
@@ -80,6 +83,7 @@ async def test_selection_that_is_too_large_for_an_event_is_refused(
     assert (await approver.get(BASE + path)).json()["run"]["state"] == "waiting"
 
 
+@pytest.mark.long
 async def test_group_with_only_a_cable_cannot_be_selected(net: Network, approver: Visitor) -> None:
     await net.sync()
     groups = read_groups((await approver.get(await request_deletes(net, "c1", "spare"))).text)
@@ -87,6 +91,7 @@ async def test_group_with_only_a_cable_cannot_be_selected(net: Network, approver
     assert not any("selected_groups" in group for group in groups.values())
 
 
+@pytest.mark.long
 async def test_request_links_to_a_later_revert_of_its_sync(net: Network, approver: Visitor) -> None:
     async def revert_an_update(note: str) -> str:
         net.rows["sw5"]["note"] = note

@@ -196,6 +196,7 @@ async def trouble(postgres: PostgresServer, tmp_path_factory: pytest.TempPathFac
     postgres.drop_database(database)
 
 
+@pytest.mark.long
 async def test_no_event_quotes_a_value(trouble: Trouble) -> None:
     log = trouble.lab.pipeline.log
     kinds = {"plan.refused", "approval.requested", "operation.failed", "operation.unknown", "write.observed"}
@@ -222,12 +223,14 @@ async def test_texts_are_still_shown(trouble: Trouble) -> None:
     assert (await trouble.server.service.verify(1, log_only=False)).is_intact
 
 
+@pytest.mark.long
 async def test_no_route_gives_a_reader_the_secret(trouble: Trouble) -> None:
     paths = [path for path, methods in trouble.server.app.openapi()["paths"].items() if "get" in methods]
     async with trouble.server.client(Role.READER) as client:
         _check_responses([await client.get(url) for url in trouble.list_urls(paths)])
 
 
+@pytest.mark.long
 async def test_no_page_or_report_has_the_secret(trouble: Trouble) -> None:
     paths = []
     for module in vars(dashboard).values():

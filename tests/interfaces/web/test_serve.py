@@ -30,6 +30,7 @@ def _serving(cli: CommandLine, *options: str) -> Iterator[str]:
     assert "Traceback" not in stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_run_is_reverted_from_the_dashboard(cli: CommandLine) -> None:
     for description in ("first", "second"):
@@ -51,6 +52,7 @@ def test_run_is_reverted_from_the_dashboard(cli: CommandLine) -> None:
     assert (reverted["applied"], reverted["actor"]) == (1, "local")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine) -> None:
     cli.data_dir = cli.data_dir.with_name("up")
@@ -76,6 +78,7 @@ def test_up_schedules_notifies_and_stops_its_database(cli: CommandLine) -> None:
     assert "was not running" in down.stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_commands_know_of_a_running_up_whose_log_has_one_style(cli: CommandLine) -> None:
     (cli.folder / "apply-ledger.toml").write_text(
@@ -125,6 +128,7 @@ def test_tokens_are_created_listed_and_revoked(cli: CommandLine) -> None:
     assert cli.run("token", "create", "a\nb", "--role", "reader").returncode == 64
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize(

@@ -216,6 +216,7 @@ async def origin(
             yield url
 
 
+@pytest.mark.long
 @pytest.mark.browser
 @pytest.mark.timeout(600)
 async def test_one_commits_another_approves_and_a_third_sees_nothing(

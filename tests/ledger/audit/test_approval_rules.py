@@ -53,6 +53,7 @@ async def test_log_that_does_not_say_what_a_generic_stands_for_verifies_as_befor
     assert await list_accusations(lab) == {}
 
 
+@pytest.mark.long
 async def test_only_the_run_that_exceeds_the_allowance_is_accused(lab: Lab) -> None:
     lab.pipeline.require_approval = allow(3)
     await lab.sync("east", hosts("ab", note="up"))

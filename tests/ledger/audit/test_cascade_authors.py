@@ -116,6 +116,7 @@ def test_object_without_an_entry_borrows_no_author_from_its_cascade(cli: Command
     assert credited == {"sw2": "ben", "sw3:1": "cleo", "sw3:2": "cleo", "sw3:3": "cleo"}
 
 
+@pytest.mark.long
 def test_authors_of_a_cascade_outlast_the_log_in_a_replaced_request(cli: CommandLine, server: LoggedServer) -> None:
     cli.declare('require_approval = "always"')
     delete(server, "sw2:1", "ben", "CHG-2")

@@ -56,6 +56,7 @@ def test_history_of_a_period_is_the_same_from_a_verified_export(cli: CommandLine
     assert (failed.returncode, failed.stdout) == (9, "")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> None:
     apply_source(cli, "warm", "first import")
@@ -96,6 +97,7 @@ def test_history_blame_and_replay_show_who_changed_what(cli: CommandLine) -> Non
     assert "Showing the first 4." in table.stderr
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_export_alone_tells_the_state_on_a_date(cli: CommandLine) -> None:
     apply_source(cli, "SN-OLD", "first import")
@@ -259,6 +261,7 @@ async def test_edits_of_the_database_are_reported(
     assert (result.returncode, "address of the destination" in result.stderr) == (9, True)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_publishes_checkpoints_if_it_has_a_key(cli: CommandLine) -> None:
     apply_source(cli, "warm", "summer")

@@ -200,6 +200,7 @@ async def test_object_created_again_is_a_new_node(scene: Scene) -> None:
         assert (await scene.blame(new)).get_field("name").owner == SOURCE
 
 
+@pytest.mark.long
 @pytest.mark.rules("G5")
 @pytest.mark.slow
 async def test_lost_delete_is_in_doubt_until_it_is_confirmed(scene: Scene, command: CommandOnLedger) -> None:
@@ -234,6 +235,7 @@ async def test_api_and_export_show_the_cascade(scene: Scene, private_dsns: dict[
     assert json.loads(encode_old_and_new(scene.delete.record(), None)[0]) == {"cascade": cascade}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_history_of_a_host_has_its_ports_also_from_an_export(scene: Scene, command: CommandOnLedger) -> None:
     await scene.apply("second", scene.delete)

@@ -170,6 +170,7 @@ async def test_report_has_the_write_that_infrahub_refused(lab: DeliveryLab, stag
         assert "refused_writes" not in await read_sections(lab, where)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_refused_write_of_a_proposal_is_listed_once_whether_or_not_it_is_merged(lab: DeliveryLab) -> None:
     lab.fail(answer=FaultAnswer.UNAUTHORISED_401, contains="LabHostUpsert")

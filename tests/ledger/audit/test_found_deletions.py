@@ -37,6 +37,7 @@ def test_claim_without_the_key_keeps_its_bytes() -> None:
     assert ClaimChange(kind="LabHost", node=TargetId("a")).line() == b'{"kind":"LabHost","node":"a"}\n'
 
 
+@pytest.mark.long
 async def test_kept_object_is_shown_as_deleted_everywhere(net: Network, private_dsns: dict[str, str]) -> None:
     node_id = net.find("sw3")
     net.delete("sw3")
@@ -126,6 +127,7 @@ async def test_deletion_that_a_person_keeps_is_found(net: Network) -> None:
     assert "sw3" not in net.read()
 
 
+@pytest.mark.long
 async def test_deletion_that_a_proposal_has_found_arrives_with_its_merge(net: Network) -> None:
     node_id = net.find("spare")
     net.delete("spare", hold=False)
@@ -140,6 +142,7 @@ async def test_deletion_that_a_proposal_has_found_arrives_with_its_merge(net: Ne
     assert [found.run_id for found in history.found_deletions] == [proposed.plan.run_id]
 
 
+@pytest.mark.long
 async def test_object_that_a_restore_brings_back_exists_again(net: Network) -> None:
     store, node_id = net.cli.sandbox.store, net.find("spare")
     net.delete("spare", hold=False)

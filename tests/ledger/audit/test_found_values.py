@@ -115,6 +115,7 @@ async def test_state_has_an_adopted_object_that_was_never_written(lab: Lab) -> N
     assert state["run_id"] is None
 
 
+@pytest.mark.long
 async def test_state_needs_no_query_for_each_object(net: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     queries: list[str] = []
     fetch_all = Session.fetch_all
@@ -170,6 +171,7 @@ async def test_state_replays_only_the_objects_with_an_unwritten_baseline(net: Ne
     assert net.find("sw1") not in replayed
 
 
+@pytest.mark.long
 async def test_each_found_value_is_on_one_page_even_if_it_was_written_before(lab: Lab) -> None:
     await lab.sync("sheet", host(note="a"))
     await correct_on_both_sides(lab, note="b")
@@ -220,6 +222,7 @@ async def test_found_value_follows_its_field_and_is_masked_by_either_name(
         assert get_found(await read_blame(lab)) == {new: shown}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("field", ["name", "note"])
 async def test_value_that_a_kept_edit_keeps_out_is_never_found(net: Network, field: str) -> None:
     net.config["on_drift"] = "hold"
@@ -237,6 +240,7 @@ async def test_value_that_a_kept_edit_keeps_out_is_never_found(net: Network, fie
     assert list_found(history) == [(field, "mine")]
 
 
+@pytest.mark.long
 async def test_value_that_a_proposal_has_found_arrives_with_its_merge(net: Network) -> None:
     edit(net, "sw3", note="both")
     net.rows["sw3"] |= {"note": "both", "name": "core3"}
@@ -251,6 +255,7 @@ async def test_value_that_a_proposal_has_found_arrives_with_its_merge(net: Netwo
     assert (history.found[0].run_id, history.found[0].position) == (proposed.plan.run_id, history.entries[0].position)
 
 
+@pytest.mark.long
 async def test_found_value_is_shown_for_its_object_and_is_not_a_write(
     net: Network, private_dsns: dict[str, str]
 ) -> None:
@@ -313,6 +318,7 @@ def move_in_source(net: Network, device: str, rack: str | None) -> None:
         net.rows[name]["devices"] = [*others, device] if name == rack else others
 
 
+@pytest.mark.long
 async def test_link_that_was_changed_on_both_sides_is_found(net: Network, private_dsns: dict[str, str]) -> None:
     net.add_racks("sw3", "sw4", lists_devices=False)
     await net.sync()
@@ -343,6 +349,7 @@ async def test_link_that_was_changed_on_both_sides_is_found(net: Network, privat
     assert await read_found_links(net, "sw3") == ([("rack", {"r2"})], {"rack": {"r2b"}})
 
 
+@pytest.mark.long
 async def test_write_to_the_other_end_and_deleted_peer_are_not_found_links(net: Network) -> None:
     net.add_racks("sw3", "sw4", lists_devices=True)
     await net.sync()
@@ -366,6 +373,7 @@ async def test_write_to_the_other_end_and_deleted_peer_are_not_found_links(net: 
     assert (await read_found_links(net, "sw3"))[1] == {}
 
 
+@pytest.mark.long
 async def test_link_that_is_found_at_a_port_is_shown_for_its_cable(net: Network) -> None:
     async def move_on_both_sides(*ports: str) -> None:
         edit(net, "patch", ends=[net.find(port) for port in ports])
@@ -413,6 +421,7 @@ async def test_deleted_cable_has_no_found_ends(net: Network) -> None:
     assert blame.get_field("ends").found is None
 
 
+@pytest.mark.long
 async def test_found_list_follows_later_changes_to_its_peers(net: Network) -> None:
     net.add_racks("sw3", "sw4", "sw5", lists_devices=True)
     await net.sync()
@@ -433,6 +442,7 @@ async def test_found_list_follows_later_changes_to_its_peers(net: Network) -> No
     assert await read_found_links(net, "r1") == (changes, {"devices": {"sw2", "sw5"}})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("lists_devices", [False, True])
 async def test_link_that_a_kept_edit_keeps_out_is_never_found(net: Network, lists_devices: bool) -> None:
     net.config["on_drift"] = "hold"

@@ -22,6 +22,7 @@ async def list_keeping_runs(net: Network, name: str) -> list[str]:
     return [keep.run_id for keep in history.keeps]
 
 
+@pytest.mark.long
 async def test_decision_is_found_by_its_person_and_its_ticket(
     net: Network, token: SecretStr, private_dsns: dict[str, str]
 ) -> None:
@@ -58,6 +59,7 @@ async def test_decision_is_found_by_its_person_and_its_ticket(
     assert [(item.node.name, item.keep) for item in kept] == [("sw3", keep), ("sw3:1", keep)]
 
 
+@pytest.mark.long
 async def test_rejection_by_name_covers_what_left_with_the_object_even_after_it_has_ended(
     net: Network, token: SecretStr
 ) -> None:

@@ -195,6 +195,7 @@ async def test_moved_address_is_in_the_histories_of_its_ports(network: Network) 
     assert move.run_id in await network.list_runs("sw2")
 
 
+@pytest.mark.long
 @also_in_earlier_log
 async def test_cable_moves_between_switches_that_swap_their_names(network: Network) -> None:
     load = await network.sync_rows("a b c", [1, 3])
@@ -357,6 +358,7 @@ async def test_cable_finds_a_port_whose_source_has_not_seen_the_rename(network: 
     assert (await network.list_link_changes(network.find_port(left)))[1:] == [(move.run_id, "removed")]
 
 
+@pytest.mark.long
 async def test_port_is_shown_under_the_name_that_its_switch_has_at_that_point(network: Network) -> None:
     await load_three_sources(network)
     before = (await network.read_binding()).head_position
@@ -416,6 +418,7 @@ async def test_merged_replacement_moves_the_cable(network: Network) -> None:
     assert await network.list_link_changes(network.find_port("sw1")) == [(proposal.run_id, "added")]
 
 
+@pytest.mark.long
 @also_without_peer_ids
 async def test_merged_link_leads_to_the_node_that_had_the_name_on_the_branch(network: Network) -> None:
     await network.sync_rows("sw1 sw2")

@@ -146,6 +146,7 @@ async def test_database_that_is_replaced_under_a_process_stops_all(
             await witness.check(ledger, BINDING)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_empty_database_in_place_of_a_used_one_needs_an_acceptance(
     cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
@@ -254,6 +255,7 @@ async def test_failover_during_a_run_stops_it_although_the_lease_survives(
     assert (await verify_binding(ledger, real.binding)).is_intact
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("origin", ["receipt", "checkpoint"])
 async def test_commands_write_nothing_after_a_restore_until_the_loss_is_accepted(
@@ -287,6 +289,7 @@ async def test_commands_write_nothing_after_a_restore_until_the_loss_is_accepted
     assert "grace (unverified user) accepted the loss of events up to 1" in cli.expect(ExitCode.DONE, "verify")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_row_whose_id_was_lost_is_not_created_again_without_a_decision(
     cli: CommandLine, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch

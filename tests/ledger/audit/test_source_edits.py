@@ -424,6 +424,7 @@ async def test_sync_warns_why_authors_cannot_be_read(sync: Sync, state: dict[str
     assert cause in warning
 
 
+@pytest.mark.long
 async def test_edit_of_more_rows_than_fit_into_one_request_keeps_its_author_and_ticket(sync: Sync) -> None:
     sync.server.max_page_size = 100
     names = [f"bulk-{number}" for number in range(192)]
@@ -466,6 +467,7 @@ async def test_bulk_edit_is_read_in_batches_and_found_by_its_ticket(sync: Sync) 
 # From the plan to the auditor
 
 
+@pytest.mark.long
 def test_authors_stay_with_a_waiting_change_and_reach_the_report(cli: CommandLine) -> None:
     with serve_sites(cli.folder) as server:
         cli.sync()
@@ -561,6 +563,7 @@ def test_only_the_run_with_a_changed_mapping_is_marked(cli: CommandLine) -> None
         assert cli.expect(0, "history", "--branch", cli.branch, "--output", output).count("Mapping changed") == 1
 
 
+@pytest.mark.long
 def test_waiting_rewrite_keeps_its_mark_after_another_run(cli: CommandLine) -> None:
     def sync_rewrite(description: str) -> str:
         cli.source(*make_tags("a", description))

@@ -77,6 +77,7 @@ async def test_intact_ledger_with_merges_passes(copy_dsns: dict[str, str]) -> No
     assert (report.problems, report.tables_position) == ([], report.head_position)
 
 
+@pytest.mark.long
 @pytest.mark.postgres15
 async def test_oldest_server_with_other_output_formats_passes() -> None:
     oldest = PostgresServer.start("15")
@@ -93,6 +94,7 @@ async def test_full_disk_is_not_taken_for_tampering(copy_dsns: dict[str, str], m
         await verify_as_reader(copy_dsns)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @settings(max_examples=8)
 @given(data=st.data())
@@ -191,6 +193,7 @@ async def test_tables_that_were_emptied_with_their_cursor_fail(copy_dsns: dict[s
     assert report.tables_lag == report.head_position
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_intact_ledger_passes_while_a_writer_works(
     recording: Recorder, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch

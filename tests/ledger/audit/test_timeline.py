@@ -213,6 +213,7 @@ async def read_history_pages(user, filters: dict[str, str]) -> list[Row]:
     return rows
 
 
+@pytest.mark.long
 async def test_every_output_has_the_same_entries_under_each_filter(
     net: Network, token: SecretStr, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -256,6 +257,7 @@ async def test_every_output_has_the_same_entries_under_each_filter(
     assert [Row(item["action"], item["name"], item["field"]) for item in records] == writes
 
 
+@pytest.mark.long
 async def test_page_can_end_anywhere_in_a_decision_or_a_merge(
     net: Network, private_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -97,6 +97,7 @@ async def list_active_branches(lab: DeliveryLab) -> list[str]:
         return [row.branch for row in await ledger.bindings.list_active()]
 
 
+@pytest.mark.long
 async def test_rows_read_do_not_grow_with_merged_proposals(lab: DeliveryLab, private_dsns: dict[str, str]) -> None:
     added = 8
     await merge_proposals(lab, 4)
@@ -150,6 +151,7 @@ async def test_command_that_arrives_while_a_branch_becomes_dormant_keeps_it_acti
     assert await list_active_branches(lab) == ["main", *lab.branches]
 
 
+@pytest.mark.long
 async def test_plan_of_an_earlier_release_is_judged_by_its_number_of_merges(lab: DeliveryLab) -> None:
     await merge_proposals(lab, 2)
     pipeline = lab.pipeline

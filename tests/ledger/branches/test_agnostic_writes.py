@@ -67,6 +67,7 @@ def test_only_an_update_of_an_agnostic_attribute_reaches_every_branch(team: Bran
     assert "ash" in section
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("sandbox", ["description"], indirect=True)
 def test_freeze_of_the_default_branch_stops_only_agnostic_writes(
@@ -92,6 +93,7 @@ def test_freeze_of_the_default_branch_stops_only_agnostic_writes(
     assert team.read_tags("work") == {"aspen": "new", "birch": "old"}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("sandbox", ["description"], indirect=True)
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ def test_recorded_approval_rule_holds_on_a_new_branch_without_the_settings(team:
     assert team.read_tags("work") == {}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_worker_serves_a_covered_branch_until_it_is_merged(
     tmp_path: Path, private_cli_database: Path, sandbox: RunningSandbox

@@ -35,6 +35,7 @@ def list_findings(run: Any) -> str:
     return " ".join(finding["message"] for finding in run["findings"])
 
 
+@pytest.mark.long
 def test_knowledge_follows_the_data(team: BranchTeam) -> None:
     check_three_weeks_of_branches(team)
     assert [body["merged_by"] for body in team.list_closings()] == ["admin", None, "admin", "admin"]
@@ -100,6 +101,7 @@ def test_merge_has_its_time_and_account_before_infrahub_publishes_the_event(
     assert closing["merged_by"] == "admin"
 
 
+@pytest.mark.long
 def test_value_that_the_default_branch_wrote_too_is_no_sign_of_a_merge(team: BranchTeam) -> None:
     team.sync("main", ROWS)
     team.change_branch("Create", "work")
@@ -147,6 +149,7 @@ def test_run_cannot_be_resumed_on_a_new_branch_of_the_same_name(team: BranchTeam
     assert team.read_tags("work") == {}
 
 
+@pytest.mark.long
 def test_merge_of_a_run_s_own_branch_ends_it_and_keeps_what_it_wrote(team: BranchTeam, sandbox: RunningSandbox) -> None:
     team.change_branch("Create", "work")
     plan = team.plan("work", ROWS)
@@ -159,6 +162,7 @@ def test_merge_of_a_run_s_own_branch_ends_it_and_keeps_what_it_wrote(team: Branc
     assert team.read_tags() == {"alder": "old", "beech": "old"}
 
 
+@pytest.mark.long
 @pytest.mark.rules("G5")
 def test_write_that_meets_a_merge_waits_and_is_sent_again(team: BranchTeam, sandbox: RunningSandbox) -> None:
     team.change_branch("Create", "other")
@@ -184,6 +188,7 @@ def meet_merge(sandbox: RunningSandbox, branch: str, *, nth: int) -> None:
     sandbox.faults.add(FaultRule(kind="BuiltinTag", nth=nth), before=begin)
 
 
+@pytest.mark.long
 def test_run_that_a_dead_writer_left_open_is_ended_before_its_merge_is_recorded(
     team: BranchTeam, sandbox: RunningSandbox
 ) -> None:

@@ -56,6 +56,7 @@ def tinyproxy(tmp_path: Path) -> Iterator[tuple[str, subprocess.Popen[str]]]:
             process.kill()
 
 
+@pytest.mark.long
 @pytest.mark.tinyproxy
 def test_sync_runs_through_a_real_proxy(cli: CommandLine, tinyproxy: tuple[str, subprocess.Popen[str]]) -> None:
     proxy, process = tinyproxy

@@ -72,6 +72,7 @@ async def test_operator_decides_on_a_guard_in_their_own_name(site: Installation,
     assert ((await site.app.wait(review["run_id"])).state, sorted(site.read())) == ("applied", ["a", "b"])
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_approver_rejects_one_held_change_and_approves_the_other(
     site: Installation, private_dsns: dict[str, str]

@@ -287,6 +287,7 @@ async def test_edit_that_an_approval_rule_holds_is_not_decided_on_the_spot(net: 
 # Proposed Changes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("typed", "note"), [("overwrite\n", "theirs"), ("keep\ny\n", "mine")])
 async def test_edit_is_decided_before_it_is_proposed(net: Network, typed: str, note: str) -> None:
     proposals = net.cli.sandbox.store.proposed_changes
@@ -307,6 +308,7 @@ async def test_edit_is_decided_before_it_is_proposed(net: Network, typed: str, n
     assert net.read()["sw1"]["tags"] == ["new"]
 
 
+@pytest.mark.long
 async def test_proposal_that_was_answered_in_advance_is_closed_by_a_later_edit(unsynced: Network) -> None:
     net = unsynced
     assert answer(net, "", "--yes", "--propose", "--overwrite-edits") == ExitCode.DONE

@@ -20,6 +20,7 @@ async def list_announced(team, webhook):
     return [sent["message"].split("/")[-2] for sent in webhook.drain()]
 
 
+@pytest.mark.long
 async def test_edit_that_was_undone_does_not_hold_up_other_changes(team: ApprovalTeam) -> None:
     await start(team)
     store = team.site.cli.sandbox.store
@@ -53,6 +54,7 @@ async def test_review_shows_the_protected_values_beside_other_fields_and_edits(t
         assert '`serial`: "0" → "1"' in " ".join(review.split())
 
 
+@pytest.mark.long
 async def test_request_that_only_grows_is_announced_once(team: ApprovalTeam, webhook: Webhook) -> None:
     await start(team, rules=EVERY_SERIAL)
     for changed in ("a", "ab"):
@@ -71,6 +73,7 @@ async def test_request_that_only_grows_is_announced_once(team: ApprovalTeam, web
     assert await list_announced(team, webhook) == [await find_request(team, "f")]
 
 
+@pytest.mark.long
 async def test_grown_request_is_announced_if_the_earlier_message_never_arrived(
     team: ApprovalTeam, webhook: Webhook
 ) -> None:

@@ -54,6 +54,7 @@ async def test_bulk_change_waits_while_other_changes_and_new_objects_flow(team: 
     assert await is_intact(team)
 
 
+@pytest.mark.long
 async def test_one_object_for_each_sync_does_not_evade_the_limit(team: ApprovalTeam) -> None:
     await start(team)
     for changed in ("a", "", "a", "ab", "abc"):  # The tag that flaps counts once.
@@ -63,12 +64,14 @@ async def test_one_object_for_each_sync_does_not_evade_the_limit(team: ApprovalT
     assert await read_reasons(team, "c") == [expected]
 
 
+@pytest.mark.long
 async def test_true_allows_no_change(team: ApprovalTeam) -> None:
     await start(team, rules='{ fields = { "LabTag.serial" = true } }')
     await sync(team, "a")
     assert await list_questions(team) == {"a": True}
 
 
+@pytest.mark.long
 async def test_time_releases_nothing_and_a_waiting_change_counts(team: ApprovalTeam, monkeypatch) -> None:
     await start(team)
     await sync(team, "ab")
@@ -85,6 +88,7 @@ async def test_time_releases_nothing_and_a_waiting_change_counts(team: ApprovalT
     assert list_changed(team) == "abcdef"
 
 
+@pytest.mark.long
 async def test_counted_objects_are_put_back_while_the_others_wait(team: ApprovalTeam) -> None:
     await start(team)
     await sync(team, "ab")
@@ -95,6 +99,7 @@ async def test_counted_objects_are_put_back_while_the_others_wait(team: Approval
     assert await is_intact(team)
 
 
+@pytest.mark.long
 async def test_other_fields_flow_once_the_source_takes_the_protected_value_back(team: ApprovalTeam) -> None:
     await start(team)
     await sync(team, "abc", a=NEW)
@@ -103,12 +108,14 @@ async def test_other_fields_flow_once_the_source_takes_the_protected_value_back(
     assert await list_questions(team) == {"bc": True}
 
 
+@pytest.mark.long
 async def test_protected_changes_share_no_answer_with_an_unrelated_delete(team: ApprovalTeam) -> None:
     await start(team)
     await sync(team, "abc", "abcdefg")
     assert await list_questions(team) == {"abc": True, "h": True}
 
 
+@pytest.mark.long
 async def test_each_request_that_changes_the_field_names_its_rule(team: ApprovalTeam) -> None:
     await start(team)
     team.site.edit("a", "mine")
@@ -117,6 +124,7 @@ async def test_each_request_that_changes_the_field_names_its_rule(team: Approval
     assert RULE in " ".join(await read_reasons(team, "bc"))
 
 
+@pytest.mark.long
 async def test_remainder_still_names_the_rule(team: ApprovalTeam) -> None:
     await start(team)
     await sync(team, "abc")
@@ -124,6 +132,7 @@ async def test_remainder_still_names_the_rule(team: ApprovalTeam) -> None:
     assert RULE in " ".join(await read_reasons(team, "bc"))
 
 
+@pytest.mark.long
 async def test_rejection_keeps_an_edit_and_forbids_the_protected_change_beside_it(team: ApprovalTeam) -> None:
     await start(team)
     team.site.edit("a", "mine")
@@ -153,6 +162,7 @@ async def test_unanswered_edit_of_the_field_uses_no_allowance_until_it_is_confir
     assert await list_questions(team) == {"h": True}
 
 
+@pytest.mark.long
 async def test_write_that_an_approver_has_rejected_gets_no_allowance_in_another_source(team: ApprovalTeam) -> None:
     await start(team)
     await sync(team, "abc")

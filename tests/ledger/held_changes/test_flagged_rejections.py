@@ -49,6 +49,7 @@ async def approve_oldest(net: Network) -> None:
     await net.app.wait(run_id)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [PRUNE, NO_PRUNE, WAIVING], ids=["prune", "no prune", "waiver"])
 async def test_rest_of_a_mass_delete_needs_a_confirmation_although_it_is_small(
     net: Network, options: PlanOptions
@@ -64,6 +65,7 @@ async def test_rest_of_a_mass_delete_needs_a_confirmation_although_it_is_small(
     assert await read_state(net) == ("in_sync", 3)
 
 
+@pytest.mark.long
 async def test_rest_of_a_mass_delete_still_waits_when_the_kept_switch_returns(net: Network) -> None:
     rows = net.rows
     await truncate(net, "sw3")
@@ -79,6 +81,7 @@ async def test_rest_of_a_mass_delete_still_waits_when_the_kept_switch_returns(ne
     assert net.read() == nodes
 
 
+@pytest.mark.long
 async def test_rejected_rest_of_a_mass_delete_needs_no_attention(net: Network) -> None:
     await truncate(net, "sw3")
     await approve_oldest(net)
@@ -87,6 +90,7 @@ async def test_rejected_rest_of_a_mass_delete_needs_no_attention(net: Network) -
     assert await read_state(net) == ("in_sync", 5)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [PRUNE, NO_PRUNE, WAIVING], ids=["prune", "no prune", "waiver"])
 async def test_whole_mass_delete_needs_attention_until_the_export_is_repaired(
     net: Network, options: PlanOptions
@@ -108,6 +112,7 @@ async def test_whole_mass_delete_needs_attention_until_the_export_is_repaired(
     assert net.read() == nodes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("first", [PRUNE, NO_PRUNE], ids=["prune", "no prune"])
 async def test_port_that_does_not_return_with_a_mass_delete_needs_a_confirmation(
     net: Network, first: PlanOptions
@@ -121,6 +126,7 @@ async def test_port_that_does_not_return_with_a_mass_delete_needs_a_confirmation
     assert await list_waiting(net) == [({"sw3:1"}, {"undecided_delete"})]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), ("sw3",)], ids=["whole request", "by name"])
 async def test_creates_of_a_wrong_export_are_not_applied(net: Network, only: tuple[str, ...]) -> None:
     rows, nodes = dict(net.rows), net.read()
@@ -137,6 +143,7 @@ async def test_creates_of_a_wrong_export_are_not_applied(net: Network, only: tup
     assert net.read() == nodes
 
 
+@pytest.mark.long
 async def test_delete_that_was_rejected_with_lost_values_is_kept_when_the_values_return(net: Network) -> None:
     def set_notes(note: str | None) -> None:
         for name in ("sw1", "sw2", "sw3", "sw4", "sw5"):
@@ -156,6 +163,7 @@ async def test_delete_that_was_rejected_with_lost_values_is_kept_when_the_values
     assert await read_state(net) == ("in_sync", 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), ("sw3",)], ids=["whole request", "by name"])
 async def test_rejected_mass_delete_is_a_keep_in_the_history(net: Network, only: tuple[str, ...]) -> None:
     run_id = await truncate(net, *only)
@@ -192,6 +200,7 @@ async def test_change_that_depends_on_a_rejected_release_names_the_released_obje
     assert "depends on a change to LabPort 'sw1:1'" in " ".join(output.split())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), ("sw1",)], ids=["whole request", "by name"])
 async def test_cable_of_a_rejected_release_stays_when_only_its_ports_return(
     net: Network, only: tuple[str, ...]

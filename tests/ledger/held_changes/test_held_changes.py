@@ -132,6 +132,7 @@ async def test_entry_for_a_new_kind_does_not_confirm_a_narrower_filter(site: Ins
         assert await describe_waiting(site) == {"c": "source_changed"}
 
 
+@pytest.mark.long
 async def test_kind_that_returns_with_a_narrower_filter_holds_only_its_own_deletes(site: Installation) -> None:
     add_platforms(site)
     await site.sync(deletes_need_approval=False)
@@ -167,6 +168,7 @@ async def test_wrong_export_is_held_and_withdrawn_when_the_right_one_is_back(sit
     assert (status.state, await describe_waiting(site), sorted(site.read())) == ("in_sync", {}, ["a", "b", "c"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.rules("C55")
 async def test_mass_delete_stays_held_below_the_threshold_until_the_option_releases_it(site: Installation) -> None:
@@ -180,6 +182,7 @@ async def test_mass_delete_stays_held_below_the_threshold_until_the_option_relea
     assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
 
 
+@pytest.mark.long
 @pytest.mark.rules("S35")
 @pytest.mark.slow
 async def test_delete_of_a_document_is_held_without_prune(site: Installation) -> None:
@@ -193,6 +196,7 @@ async def test_delete_of_a_document_is_held_without_prune(site: Installation) ->
     assert (await describe_waiting(site), sorted(site.read())) == ({}, ["a", "b"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_request_of_claims_follows_the_source(
     site: Installation, ledger_dsns: dict[str, str], monkeypatch: pytest.MonkeyPatch
@@ -211,6 +215,7 @@ async def test_request_of_claims_follows_the_source(
     assert sorted(claim.target for claim in waiting) == sorted(map(site.find, "ab"))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
     site: Installation, monkeypatch: pytest.MonkeyPatch
@@ -231,6 +236,7 @@ async def test_waiting_repair_gains_the_claim_on_an_object_that_needs_no_write(
     assert [state.claimants for state in ownership.objects.values()] == [["tags"]]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("deletes_need_approval", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_forbidden_deletes_are_a_problem_while_updates_flow(
     site: Installation, deletes_need_approval: bool
@@ -360,6 +366,7 @@ async def test_rejected_rename_is_held_again_if_other_ids_lead_to_it(site: Insta
     assert await describe_waiting(site) == dict.fromkeys("ab", "reassigned_ids")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_row_whose_write_keeps_failing_gets_its_new_id(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_fails(site)
@@ -375,6 +382,7 @@ def write_described(site: Installation, names: str, objects: str) -> None:
     write_tracked(site, *(make_tags(name, item)[0] for name, item in zip(names, objects, strict=True)))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_rejected_rename_to_a_new_name_lasts_until_its_id_is_replaced(site: Installation) -> None:
     for names in ("abc", "bzc"):
@@ -424,6 +432,7 @@ async def test_ids_that_are_reassigned_twice_before_they_are_recorded_can_be_rej
     assert ([site.find(name) for name in "abc"], await list_rejected(site)) == (nodes, [])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_new_row_with_a_rejected_id_does_not_take_the_node_whose_name_it_gets(site: Installation) -> None:
     write_described(site, "ab", "AB")

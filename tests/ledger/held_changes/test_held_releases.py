@@ -48,6 +48,7 @@ async def count_requests(site: Installation) -> tuple[int, int]:
     return len(await ledger.approvals.list_pending(1)), len(await ledger.approvals.list_rejections(1))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("prune", [False, True])
 async def test_empty_export_gives_nothing_away_and_is_withdrawn(site: Installation, prune: bool) -> None:
     await hold_releases(site, prune=prune)
@@ -57,6 +58,7 @@ async def test_empty_export_gives_nothing_away_and_is_withdrawn(site: Installati
     assert (await count_requests(site), await list_taken(site)) == ((0, 0), "")
 
 
+@pytest.mark.long
 async def test_values_that_are_lost_behind_a_waiting_request_add_up(site: Installation) -> None:
     def write(blank: str) -> None:
         rows = [{"name": name, "description": "" if name in blank else "old"} for name in "abcdefghij"]
@@ -72,6 +74,7 @@ async def test_values_that_are_lost_behind_a_waiting_request_add_up(site: Instal
         assert [hold.label for hold in (await strict.sync("config.yml")).plan.holds] == ["approval rule", "values lost"]
 
 
+@pytest.mark.long
 async def test_release_stays_held_below_the_threshold_until_it_is_approved(site: Installation) -> None:
     await hold_releases(site)
     run = (await export(site, "abcd")).held_run
@@ -84,6 +87,7 @@ async def test_release_stays_held_below_the_threshold_until_it_is_approved(site:
     assert await list_taken(site) == "ef"
 
 
+@pytest.mark.long
 async def test_rejected_release_is_skipped_until_its_row_is_back(site: Installation) -> None:
     await site.app.reject(await hold_releases(site), reason="bad export")
     for names in ("", "abcd"):

@@ -155,6 +155,7 @@ async def test_reader_gets_no_link_to_the_list(net: Network, server: Served) -> 
         assert "Kept: 1 manual edit." in (await user.get("/syncs/net")).text
 
 
+@pytest.mark.long
 @pytest.mark.rules("G12")
 @pytest.mark.parametrize("cli", [[attribute("snmp_community")]], indirect=True)
 async def test_no_output_shows_a_secret(net: Network, server: Served) -> None:
@@ -176,6 +177,7 @@ async def test_no_output_shows_a_secret(net: Network, server: Served) -> None:
     assert (await check_drift(net.context))[0].source_value == SENSITIVE
 
 
+@pytest.mark.long
 @pytest.mark.browser
 async def test_list_is_reached_from_the_sync_and_is_accessible_on_a_phone(net: Network, server: Served) -> None:
     await keep_note(net)

@@ -48,6 +48,7 @@ async def test_kept_edit_needs_no_attention(net: Network) -> None:
     assert all(report.is_intact for report in (await verify(net.context)).reports)
 
 
+@pytest.mark.long
 async def test_blame_shows_a_kept_edit_for_as_long_as_it_is_kept(net: Network, private_dsns: dict[str, str]) -> None:
     net.rows["sw1"]["note"] = "theirs"
     await net.sync()

@@ -109,6 +109,7 @@ async def test_cable_end_that_a_kept_switch_keeps_out_is_rejected(net: Network, 
 # Later removals
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), ("sw1",)], ids=["whole request", "picked out"])
 async def test_exempt_address_of_a_kept_switch_is_asked_about_and_can_be_kept_too(
     net: Network, token: SecretStr, only: tuple[str, ...]
@@ -127,6 +128,7 @@ async def test_exempt_address_of_a_kept_switch_is_asked_about_and_can_be_kept_to
     assert await read_state(net) == ("in_sync", 0)
 
 
+@pytest.mark.long
 async def test_switch_of_a_kept_port_is_asked_about_until_it_is_deleted(net: Network, token: SecretStr) -> None:
     await drop_and_reject(net, token, "sw3:1")
     rows = net.rows
@@ -147,6 +149,7 @@ async def test_switch_of_a_kept_port_is_asked_about_until_it_is_deleted(net: Net
     assert await read_state(net) == ("in_sync", 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), ("sw1",)], ids=["whole request", "picked out"])
 async def test_neighbour_of_a_kept_switch_takes_only_the_cable_along(
     net: Network, token: SecretStr, only: tuple[str, ...]
@@ -164,6 +167,7 @@ async def test_neighbour_of_a_kept_switch_takes_only_the_cable_along(
     assert await read_state(net) == ("in_sync", 3)
 
 
+@pytest.mark.long
 async def test_tag_of_a_kept_switch_takes_the_switch_along_also_in_a_remainder(net: Network, token: SecretStr) -> None:
     net.rows["sw3"]["tags"] = ["new"]
     await net.sync()
@@ -182,6 +186,7 @@ async def test_tag_of_a_kept_switch_takes_the_switch_along_also_in_a_remainder(n
     assert await read_state(net) == ("in_sync", 5)
 
 
+@pytest.mark.long
 async def test_site_of_a_kept_rack_is_asked_about_after_its_grace_period_too(net: Network, token: SecretStr) -> None:
     net.add_racks(lists_devices=False)
     for site in ("fra", "lon"):  # So that nothing is a mass delete.

@@ -36,6 +36,7 @@ def test_saved_run_has_its_layout_and_line_separators_are_data(cli: CommandLine)
     assert repeated["counts"]["none"] == pq.read_table(Path(repeated["run_dir"], "B/BuiltinTag.parquet")).num_rows == 2
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.rules("G1", "A78")
 def test_editing_unchecksummed_data_does_not_hide_that_a_plan_is_stale(cli: CommandLine) -> None:

@@ -157,6 +157,7 @@ async def test_last_merge_of_a_quiet_source_is_found_behind_many_others(server: 
     assert (await ledger.sources.get_revision(binding_id, "a")).last_merge is None
 
 
+@pytest.mark.long
 async def test_first_merge_owns_a_field_that_two_branches_claim(server: Server) -> None:
     await server.one.run("b", claims=[claim("red", shape="round")])
     await server.two.run("c", claims=[claim("red", shape="square")])
@@ -188,6 +189,7 @@ async def test_merge_does_not_bring_back_what_was_deleted_or_released(server: Se
     assert (list(objects), objects[BLUE].claims) == ([BLUE], {})
 
 
+@pytest.mark.long
 async def test_transfer_on_a_branch_covers_inherited_claims(server: Server) -> None:
     await server.one.run("a")
     await transfer(server.one, "a", "b")

@@ -49,6 +49,7 @@ async def test_rows_do_not_depend_on_the_page_size(ledger: Ledger, dsns: dict[st
         assert (rebuild.events, rebuild.changed_tables) == (head, [])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_rebuild_finds_no_difference_with_parallel_query_plans(dsns: dict[str, str]) -> None:
     database = PostgresServer.get_database_name(dsns["admin"])

@@ -22,6 +22,7 @@ def list_names(lab: RevertLab) -> set[str]:
     return {node.values["name"] for node in lab.pipeline.sandbox.store.branches[lab.pipeline.branch].nodes.values()}
 
 
+@pytest.mark.long
 async def test_switch_selects_its_ports_and_a_kind_selects_its_objects(lab: RevertLab) -> None:
     await lab.load("git", build_switches("old", "a", "b"))
     before = await lab.dump()

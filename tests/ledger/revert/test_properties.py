@@ -67,6 +67,7 @@ async def plan_document(lab: RevertLab, random: Random) -> Plan:
     )
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_revert_restores_earlier_state(lab: RevertLab, seed: int) -> None:
@@ -104,6 +105,7 @@ async def revert_random_part(lab: RevertLab, run: Plan, random: Random) -> None:
     pytest.fail("Every selection was refused.")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_revert_in_parts_equals_revert_of_the_whole_run(lab: RevertLab, seed: int) -> None:

@@ -27,6 +27,7 @@ def read_host(lab: RevertLab) -> tuple[Any, set[str], set[str]]:
     return lab.find("h").values["note"], lab.get_peers("h", "place"), lab.get_peers("h", "tags")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("hosts", [{"h": BLANK | {"note": "N1", "place": "south"}}, {}], ids=["replaced", "deleted"])
 async def test_released_values_that_a_revert_brings_back_are_protected_again(
     lab: RevertLab, hosts: dict[str, Any]
@@ -40,6 +41,7 @@ async def test_released_values_that_a_revert_brings_back_are_protected_again(
     assert is_settled(await lab.plan("netbox", build_inventory(h=BLANK)))
 
 
+@pytest.mark.long
 async def test_silent_source_has_no_veto_on_the_revert_of_values_that_it_supplied_too(lab: RevertLab) -> None:
     await lab.load("netbox", build_inventory(h=BLANK))
     run = await lab.load("netbox", build_inventory(h=FILLED))
@@ -62,6 +64,7 @@ async def test_revert_takes_back_a_field_that_its_run_left_to_a_rival(lab: Rever
     assert (await lab.get_state("h")).owners["note"] == "netbox"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["sheet", "netbox"])
 async def test_restored_values_are_protected_although_their_row_has_gone_since(lab: RevertLab, source: str) -> None:
     await lab.load("netbox", build_inventory(h=BLANK))
@@ -92,6 +95,7 @@ async def test_links_to_peers_that_a_revert_creates_again_are_protected(lab: Rev
     assert (await lab.plan("netbox", build_inventory(h=BLANK))).counts["update"] == 0
 
 
+@pytest.mark.long
 async def test_losing_value_is_not_new_after_the_return_of_its_entry_is_reverted(lab: RevertLab) -> None:
     mistyped: Inventory = {"Host": {"h": {"note": "typo"}, "g": {"note": "x"}}}
     await lab.load("netbox", build_inventory(h=FILLED))

@@ -110,6 +110,7 @@ async def test_edit_that_another_source_keeps_stays_after_a_rename(lab: Migratin
         assert lab.find("a").read("note") == "by hand"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("renamed", "is_pruned_first"),
     [(RENAMES, True), (RENAMES, False), ({"LabHost": "LabCampus", "LabCampus": "LabHost"}, True)],

@@ -58,6 +58,7 @@ MISTAKES: dict[str, Callable[[Network], object]] = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("mistake", MISTAKES)
 async def test_mistake_waits_until_it_is_rejected_and_can_be_approved_after_all(net: Network, mistake: str) -> None:
     MISTAKES[mistake](net)

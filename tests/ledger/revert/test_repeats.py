@@ -50,6 +50,7 @@ async def sync_and_revert(site: Installation, rows: dict[str, str]) -> str:
     return run_id
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("answer", ["correct", "approve", "reject"])
 async def test_repeat_waits_while_the_rest_syncs(site: Installation, answer: str) -> None:
     await sync_and_revert(site, WRONG)

@@ -56,6 +56,7 @@ async def test_values_that_a_person_set_before_the_apply_stay(lab: RevertLab) ->
     assert (values["note"], values["mtu"], lab.get_peers("h", "place")) == ("new", 1500, {"south"})
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     await lab.load("a", host(note="1", mtu=1))
@@ -65,6 +66,7 @@ async def test_later_run_keeps_its_values_and_claims(lab: RevertLab) -> None:
     assert is_settled(await lab.plan("a", host(note="3", mtu=1)))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_recreated_object_gets_back_the_claims_of_sources_that_enriched_it(lab: RevertLab) -> None:
     sheet: dict[str, Any] = {"entries": {"Host": {"update_only": True}}}
@@ -77,6 +79,7 @@ async def test_recreated_object_gets_back_the_claims_of_sources_that_enriched_it
     assert is_settled(await lab.plan("sheet", host(note="from the sheet"), **sheet))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> None:
     await lab.load("a", host())
@@ -88,6 +91,7 @@ async def test_what_another_source_has_claimed_since_stays(lab: RevertLab) -> No
     assert "it cannot be deleted, because it is still used by source 'b'" in list_reasons(revert)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_forced_fields_return_to_their_owner_and_can_be_taken_again(lab: RevertLab) -> None:
     await lab.load("a", host(note="a", place="north"))

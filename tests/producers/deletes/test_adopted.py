@@ -58,6 +58,7 @@ def test_setting_is_refused_where_it_would_have_no_effect(table: dict[str, Any],
         SyncSettings(name="net", schedule="@daily", prune_adopted=True, **table)
 
 
+@pytest.mark.long
 async def test_dropped_object_is_counted_until_the_setting_asks_about_it(net: Network) -> None:
     net.delete("legacy", "spare", hold=False)
     assert (await run_schedule(net)).adopted_objects == 0
@@ -71,6 +72,7 @@ async def test_dropped_object_is_counted_until_the_setting_asks_about_it(net: Ne
     assert (list(status.waiting_titles.values()), status.adopted_objects) == (["Delete legacy"], 0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("dropped", "adopted"),
     [("legacy", "legacy"), ("sw3", "sw3:2"), ("patch", "patch")],
@@ -103,6 +105,7 @@ async def test_rejected_delete_keeps_the_adopted_object(net: Network) -> None:
     assert (status.state, status.kept_objects, status.adopted_objects) == ("in_sync", 1, 0)
 
 
+@pytest.mark.long
 async def test_manual_sync_inherits_the_setting_with_prune_and_holds_an_exempt_kind(net: Network) -> None:
     declare(net, '{ deletes = { except = ["LabCable"] } }')
     net.delete("patch", hold=False)
@@ -121,6 +124,7 @@ async def test_manual_sync_inherits_the_setting_with_prune_and_holds_an_exempt_k
     assert "patch" not in net.read()
 
 
+@pytest.mark.long
 async def test_manual_sync_that_does_not_inherit_prune_asks_nothing(net: Network) -> None:
     declare(net, '"never"')
     net.delete("legacy", hold=False)

@@ -123,6 +123,7 @@ def campus(tmp_path: Path, cli_database: Path, rule: str) -> Iterator[Campus]:
 # The recommended rules
 
 
+@pytest.mark.long
 def test_recommended_rules_lose_no_cable_to_ever_shorter_exports(campus: Campus) -> None:
     cables, lines = campus.read_cables(), build_sheets(ALL)["cables"]
     for rows in (3, 2, 1, 6):  # No export lacks more than half of the remaining cables.
@@ -142,6 +143,7 @@ def test_recommended_rules_rewire_no_cable_when_the_labels_shift_by_one_row(camp
 # Flagged requests
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", [EXEMPT_CABLES])
 def test_exempt_cables_of_a_rejected_mass_delete_stay_until_their_sheet_returns(campus: Campus) -> None:
     cables, sheets = campus.read_cables(), build_sheets(ALL)
@@ -157,6 +159,7 @@ def test_exempt_cables_of_a_rejected_mass_delete_stay_until_their_sheet_returns(
     assert campus.read_status()["state"] == "in_sync"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", [""], ids=["no rules"])
 def test_one_switch_of_a_mass_delete_is_kept_and_the_others_are_confirmed_without_a_token(campus: Campus) -> None:
     switches = campus.read_switches()
@@ -175,6 +178,7 @@ def test_one_switch_of_a_mass_delete_is_kept_and_the_others_are_confirmed_withou
 # The port at the other end
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_rejected", [False, True], ids=["waiting", "kept"])
 def test_edit_of_a_port_arrives_while_its_cable_is_not_deleted(campus: Campus, is_rejected: bool) -> None:
     cables = campus.read_cables()
@@ -191,6 +195,7 @@ def test_edit_of_a_port_arrives_while_its_cable_is_not_deleted(campus: Campus, i
     assert status["waiting_runs"] == ([] if is_rejected else [request])
 
 
+@pytest.mark.long
 def test_port_that_is_edited_in_the_same_pass_keeps_its_claim_until_its_cable_is_deleted(campus: Campus) -> None:
     port = campus.find_port("sw2", "eth0")
     campus.sync(build_sheets(WITHOUT_SW1, "new"))
@@ -209,6 +214,7 @@ def test_port_that_is_edited_in_the_same_pass_keeps_its_claim_until_its_cable_is
 # Cables that stay
 
 
+@pytest.mark.long
 def test_cable_that_a_skipped_row_may_describe_blocks_its_switch_until_the_row_is_corrected(campus: Campus) -> None:
     cables, sheets = campus.read_cables(), build_sheets(WITHOUT_SW1)
     output = campus.sync(sheets | {"cables": [*sheets["cables"], "C99,sw77,eth0,sw78,eth0"]})
@@ -222,6 +228,7 @@ def test_cable_that_a_skipped_row_may_describe_blocks_its_switch_until_the_row_i
     assert [len(ends) for ends in campus.read_cables().values()] == [2] * (len(PAIRS) - 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("rule", [""], ids=["no rules"])
 def test_cable_that_a_person_made_blocks_its_switch(campus: Campus) -> None:
     ends = [campus.find_port(switch, "eth2").id for switch in ("sw1", "sw3")]
@@ -239,6 +246,7 @@ def test_cable_that_a_person_made_blocks_its_switch(campus: Campus) -> None:
 # Missing headings
 
 
+@pytest.mark.long
 def test_has_value_on_a_renamed_heading_stops_the_sync(campus: Campus) -> None:
     path = campus.cli.folder / "config.yml"
     config = yaml.safe_load(path.read_text())
@@ -252,6 +260,7 @@ def test_has_value_on_a_renamed_heading_stops_the_sync(campus: Campus) -> None:
     assert "restore the column" in output.lower()
 
 
+@pytest.mark.long
 def test_optional_column_that_init_has_mapped_can_be_dropped(campus: Campus) -> None:
     devices = [line.rpartition(",")[0] for line in build_sheets(ALL)["devices"]]
     campus.sync(build_sheets(ALL, "new") | {"devices": devices})

@@ -217,6 +217,7 @@ def test_platform_address_and_cluster_stay_while_a_virtual_machine_uses_them(sit
 # When is it deleted?
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_document_removes_a_cable_and_a_revert_restores_it(site: Site) -> None:
     site.sync("document", CABLES)
@@ -235,6 +236,7 @@ def test_destroy_removes_all_cables_without_a_question(site: Site) -> None:
     assert site.read_cables() == {}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("way", ["document", "rows"])
 def test_repatch_needs_nobody(site: Site, way: str) -> None:
@@ -255,6 +257,7 @@ def test_replacement_of_a_cable_that_was_moved_by_hand_waits(site: Site, way: st
     assert site.read_cables() == WITHOUT_A | {"a": [1, 7]}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("renamed", "is_approved"), [([1], False), ([1, 2], True)], ids=["one end, by hand", "both ends, approved"]
@@ -325,6 +328,7 @@ def sync_sheets(site: Site, names: dict[int, str], cables: Cables, code: int = 0
     site.cli.expect(code, "sync", "--config-file", str(path), "--yes", "--prune")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("is_renamed", [True, False], ids=["renamed", "replaced"])
 def test_relabelled_cable_follows_the_decision_on_its_switch(site: Site, is_renamed: bool) -> None:
@@ -347,6 +351,7 @@ def test_relabelled_cable_follows_the_decision_on_its_switch(site: Site, is_rena
     assert (site.find("core1-sw2") == cable_id) == is_renamed
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("label", ["new", "b"], ids=["new cable", "existing cable"])
 def test_repatch_of_a_renamed_switch_follows_the_rename(site: Site, label: str) -> None:
@@ -361,6 +366,7 @@ def test_repatch_of_a_renamed_switch_follows_the_rename(site: Site, label: str) 
     assert site.read_cables() == repatched
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_cable_between_a_renamed_and_a_rejected_switch_stays_whole(site: Site) -> None:
     sync_sheets(site, {}, CABLES)
@@ -385,6 +391,7 @@ def test_grace_period_keeps_missing_cables_and_does_not_delay_a_repatch(site: Si
     assert site.read_cables() == WITHOUT_A | {"new": [1, 7]}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_document_retires_a_switch_with_its_cable_only_as_a_whole(site: Site) -> None:
     site.cli.declare(EXEMPT)
@@ -408,6 +415,7 @@ def test_link_that_another_source_claims_keeps_the_cable(site: Site, way: str, c
     assert site.read_cables() == CABLES
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_writer_refuses_the_delete_if_another_source_has_claimed_the_link_since(site: Site) -> None:
     site.sync("document", CABLES)
@@ -418,6 +426,7 @@ def test_writer_refuses_the_delete_if_another_source_has_claimed_the_link_since(
     assert site.read_cables() == CABLES
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_link_that_the_document_states_from_the_port_keeps_the_cable(site: Site) -> None:
     site.sync("document", CABLES)

@@ -104,6 +104,7 @@ async def test_earlier_pass_without_prune_changes_nothing(net: Network, is_edite
     assert ("sw1" in net.read()) is is_edited
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_edited", [False, True])
 async def test_revert_does_not_change_who_entered_a_value(net: Network, is_edited: bool) -> None:
     if is_edited:
@@ -180,6 +181,7 @@ async def test_delete_is_proposed_only_after_its_confirmation(net: Network) -> N
     assert "sw3" not in net.read()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_confirmed", [False, True])
 async def test_value_typed_while_the_delete_is_proposed_closes_the_proposal(net: Network, is_confirmed: bool) -> None:
     if is_confirmed:
@@ -220,6 +222,7 @@ async def test_every_review_names_all_entered_values(net: Network, private_dsns:
         assert "hunter2" not in review
 
 
+@pytest.mark.long
 async def test_long_list_of_values_is_cut_unless_details_are_asked_for(net: Network) -> None:
     ports = [f"sw3:{number}" for number in range(2, MAX_LISTED_VALUES + 7)]
     for name in ports:

@@ -154,6 +154,7 @@ async def test_delete_still_waits_for_a_person_after_its_grace_period(
     assert net.read() == WITHOUT_D1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("has_ids", [True, False])
 async def test_links_stay_without_pruning_and_their_other_ends_keep_syncing(net: Network, has_ids: bool) -> None:

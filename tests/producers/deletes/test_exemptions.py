@@ -81,6 +81,7 @@ async def test_repatch_needs_nobody_while_a_deleted_switch_stays_whole(net: Netw
     assert all(report.is_intact for report in (await verify(net.context, log_only=True)).reports)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["waiting", "rejected", "picked out"])
 async def test_cable_and_address_that_are_dropped_later_share_the_fate_of_their_switch(net: Network, fate: str) -> None:
     net.delete("sw1", hold=False)
@@ -121,6 +122,7 @@ async def test_replaced_cable_of_a_switch_in_its_grace_period_needs_an_approver(
     assert is_whole(net)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("days_ahead", [0, 2])
 async def test_switch_is_whole_when_its_grace_period_ends(
     net: Network, monkeypatch: pytest.MonkeyPatch, days_ahead: int
@@ -164,6 +166,7 @@ async def test_cable_of_a_rejected_mass_delete_stays_when_its_switch_returns_wit
     assert net.read()["sw1:1"]["cable"] == [CABLE]
 
 
+@pytest.mark.long
 async def test_proposal_has_the_repatch_and_nothing_of_a_deleted_switch(net: Network) -> None:
     proposals = net.cli.sandbox.store.proposed_changes
     net.delete("sw1", "c1", "ip", hold=False)

@@ -131,6 +131,7 @@ async def test_port_that_has_left_before_its_device_waits_for_the_period_of_the_
     assert net.read() == {}
 
 
+@pytest.mark.long
 async def test_object_that_a_restore_brings_back_gets_a_new_period(net: Network) -> None:
     await net.sync("d1 d2")
     await net.sync("d2")
@@ -255,6 +256,7 @@ async def test_cascade_takes_no_object_before_its_date(net: Network) -> None:
     assert net.read() == {}
 
 
+@pytest.mark.long
 async def test_site_waits_for_the_device_of_another_source_unless_more_blocks_it(net: Network) -> None:
     facilities: dict[str, Any] = {"name": "facilities", "mapping": [SITES], "prune_after": "0d"}
     await net.sync("s1 s2", **facilities)
@@ -438,6 +440,7 @@ async def test_source_is_only_silent_until_its_delete_is_applied(net: Network, f
     assert ("d1" in net.read()) == (fate == "rejected")
 
 
+@pytest.mark.long
 async def test_device_that_a_revert_restores_after_its_grace_period_keeps_its_row_id(net: Network) -> None:
     await net.sync("d1 d2 p1@d1")
     await net.sync("d2")

@@ -134,6 +134,7 @@ async def test_rejecting_a_selected_part_does_not_free_the_rest(net: Network) ->
     assert count_switches(net) == 24
 
 
+@pytest.mark.long
 async def test_rejected_objects_stop_counting_when_they_return(net: Network) -> None:
     await sync(net, 24)
     await net.reject(await sync(net, 17))
@@ -161,6 +162,7 @@ async def test_cut_off_export_is_asked_about_when_its_deletes_are_due(net: Netwo
     assert count_switches(net) == 24
 
 
+@pytest.mark.long
 async def test_routine_retirements_do_not_add_up_in_their_grace_periods(net: Network, clock: LedgerClock) -> None:
     for count in (22, 20, 18, 18, 18, 18):
         assert not list_reasons(await sync(net, count))
@@ -168,6 +170,7 @@ async def test_routine_retirements_do_not_add_up_in_their_grace_periods(net: Net
     assert count_switches(net) == 18
 
 
+@pytest.mark.long
 async def test_rejected_mass_release_counts_towards_the_next_prune(net: Network, clock: LedgerClock) -> None:
     await net.reject(await sync(net, 10))
     await sync(net, 9)

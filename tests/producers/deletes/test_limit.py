@@ -83,6 +83,7 @@ async def test_each_raise_of_the_limit_supersedes_the_request(site: Installation
     assert await is_intact(site)
 
 
+@pytest.mark.long
 async def test_operator_releases_a_mass_delete_only_within_the_limit(site: Installation) -> None:
     with pytest.raises(DecisionForbiddenError):
         await approve(site, request(site, "a"), None)
@@ -106,6 +107,7 @@ async def test_only_does_not_bring_the_other_deletes_within_the_limit(site: Inst
     assert read_names(site) == "abcdefgh"
 
 
+@pytest.mark.long
 async def test_remainder_within_the_limit_waits_until_that_is_raised(site: Installation, token: SecretStr) -> None:
     rejection = await site.app.reject(request(site, "abcde"), reason="In use.", only=["f"], token=token)
     assert request(site, "abcde") == rejection.remainder

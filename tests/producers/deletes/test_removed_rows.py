@@ -12,6 +12,7 @@ __all__ = ["cli", "sheets"]
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_row_without_a_name_delays_the_delete_of_a_whole_switch(sheets: Sheets) -> None:
     await sheets.sync()
     before = sheets.read()
@@ -27,6 +28,7 @@ async def test_row_without_a_name_delays_the_delete_of_a_whole_switch(sheets: Sh
     assert {before[node_id]["name"] for node_id in deleted} == {"sw3", "eth0", "ip3"}
 
 
+@pytest.mark.long
 async def test_every_pass_names_a_switch_that_stays_for_the_rows_of_its_ports(sheets: Sheets, context: Context) -> None:
     await sheets.sync()
     sheets.remove("SN3")
@@ -47,6 +49,7 @@ async def test_every_pass_names_a_switch_that_stays_for_the_rows_of_its_ports(sh
     assert "sw3" not in sheets.names
 
 
+@pytest.mark.long
 async def test_switch_that_stays_for_an_address_on_its_port_is_reported_until_its_rows_return(sheets: Sheets) -> None:
     await sheets.sync()
     complete = dict(sheets.files)
@@ -61,6 +64,7 @@ async def test_switch_that_stays_for_an_address_on_its_port_is_reported_until_it
     assert (await sheets.sync()).plan.warnings == ()
 
 
+@pytest.mark.long
 async def test_pruning_sync_names_a_switch_that_only_another_source_may_prune(sheets: Sheets) -> None:
     sheets.files["spares"] = "name\nsw1\nsw2\nsw4\n"
     sheets.syncs["spares"] = [entry("LabDevice", "spares", ["name"], mapped("name"))]

@@ -150,6 +150,7 @@ async def test_request_for_the_whole_switch_outlasts_a_pass_that_spares_it(adopt
     assert read_remains(adopted) == set()
 
 
+@pytest.mark.long
 async def test_waiting_delete_of_a_port_is_withdrawn_when_its_switch_leaves_and_is_spared(adopted: Network) -> None:
     adopted.cli.sandbox.store.update(adopted.find("sw1:1"), {"note": "Do not unplug"})
     adopted.delete("sw1:1", "ip", "c1", hold=False)
@@ -201,6 +202,7 @@ async def test_switch_that_a_forgotten_row_refers_to_keeps_its_other_ports(net: 
     assert read_remains(net) == set()
 
 
+@pytest.mark.long
 async def test_blocked_switch_keeps_a_lag_to_which_its_delete_does_not_cascade(net: Network) -> None:
     net.extra_entries.append(entry("LabLag", "lags", ["name"], mapped("name"), mapped("device", reference="LabDevice")))
     for name in ("sw1", "sw3", "sw4"):
@@ -218,6 +220,7 @@ async def test_blocked_switch_keeps_a_lag_to_which_its_delete_does_not_cascade(n
     assert net.read().keys().isdisjoint({*WHOLE, "sw1:lag"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("keeps_rows", [False, True], ids=["rows removed", "rows unplugged"])
 async def test_switch_of_another_source_stays_whole_until_both_have_dropped_it(net: Network, keeps_rows: bool) -> None:
     await sync_other_source(net, "sw1", "sw2", "sw3")

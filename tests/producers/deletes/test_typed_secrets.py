@@ -86,6 +86,7 @@ async def test_writer_checks_only_that_it_is_set(lab: Lab, prune: Plan, value: A
     assert await confirm(lab, prune) is exit_code
 
 
+@pytest.mark.long
 async def test_revert_says_what_it_cannot_restore(lab: Lab, prune: Plan) -> None:
     assert await confirm(lab, prune) is ExitCode.DONE
     revert = await RevertLab(lab.pipeline).revert(prune)

@@ -75,6 +75,7 @@ async def test_pass_without_prune_leaves_the_links_and_their_request(net: Networ
     assert {"sw1", "old", CABLE}.isdisjoint(net.read())
 
 
+@pytest.mark.long
 @slow
 async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_prunes(net: Network) -> None:
     before = net.read()
@@ -144,6 +145,7 @@ async def test_unlink_from_a_peer_that_stays_anyway_does_not_wait(net: Network) 
     assert net.read()["sw1:1"]["cable"] == net.read()["ip"]["port"] == []
 
 
+@pytest.mark.long
 @slow
 async def test_cable_waits_with_the_mass_loss_of_its_ports_in_a_sync_that_does_not_prune(net: Network) -> None:
     for number in range(2, 13):
@@ -176,6 +178,7 @@ async def test_selected_delete_brings_its_unlinks_and_one_revert_undoes_all(net:
 # After a rejection
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "only", [(), pytest.param(("sw1", "old"), marks=slow), pytest.param(("ip", "sw3"), marks=slow)]
 )
@@ -221,6 +224,7 @@ async def test_rejection_of_a_widely_used_tag_spares_edits_and_ends_when_the_tag
     assert approval.state == "withdrawn"
 
 
+@pytest.mark.long
 @slow
 async def test_rejected_delete_of_a_role_does_not_decide_about_a_switch_that_has_it(net: Network) -> None:
     net.port_links.append(mapped("role", reference="LabTag"))
@@ -236,6 +240,7 @@ async def test_rejected_delete_of_a_role_does_not_decide_about_a_switch_that_has
     assert await net.list_drift() == []
 
 
+@pytest.mark.long
 @slow
 @pytest.mark.parametrize("spared", ["sw1", "sw1:1"])
 async def test_address_is_spared_with_its_port_even_after_its_claim_has_ended(net: Network, spared: str) -> None:
@@ -262,6 +267,7 @@ async def test_object_with_an_optional_link_to_a_switch_is_spared_with_it(net: N
     assert net.read()["vip"]["device"] == ["sw3"]
 
 
+@pytest.mark.long
 @slow
 async def test_switch_of_a_kept_rack_is_asked_about_again_even_if_that_link_is_optional(net: Network) -> None:
     net.add_racks("sw1", lists_devices=False)
@@ -308,6 +314,7 @@ async def test_later_delete_waits_if_it_takes_a_link_from_a_kept_port_or_cable(
     assert net.read() == before
 
 
+@pytest.mark.long
 @slow
 async def test_cable_between_two_deleted_switches_keeps_the_end_that_is_spared(net: Network) -> None:
     net.delete("sw1", "sw2")
@@ -346,6 +353,7 @@ async def test_port_that_could_be_at_either_end_of_a_cable_waits_for_the_delete(
     assert await net.list_drift() == []
 
 
+@pytest.mark.long
 @slow
 @pytest.mark.parametrize("spared", [["sw1"], ["sw1", "sw2"]])
 async def test_cable_leaves_its_spared_switches_only_when_it_has_two_other_ends(
@@ -363,6 +371,7 @@ async def test_cable_leaves_its_spared_switches_only_when_it_has_two_other_ends(
     assert net.read()["sw3:1 <-> sw4:1"]["ends"] == ["sw3:1", "sw4:1"]
 
 
+@pytest.mark.long
 @slow
 async def test_member_stays_in_its_former_list_while_its_new_one_waits_with_a_delete(net: Network) -> None:
     net.add_racks("sw1", lists_devices=True)
@@ -378,6 +387,7 @@ async def test_member_stays_in_its_former_list_while_its_new_one_waits_with_a_de
     assert net.read()["r1"]["devices"] == ["sw1", "sw3"]
 
 
+@pytest.mark.long
 @slow
 async def test_new_switch_in_a_list_neither_replaces_a_spared_one_nor_is_rejected_with_it(net: Network) -> None:
     net.add_racks("sw1", "sw2", lists_devices=True)
@@ -519,6 +529,7 @@ async def nested(app: Application, context: Context, cli: CommandLine) -> Networ
     return network
 
 
+@pytest.mark.long
 @slow
 @pytest.mark.parametrize("name", ["sw1:1", "sw9:1"], ids=["same name", "other name"])
 @pytest.mark.parametrize("row_id", ["sw1:1", "sw9:1"], ids=["same id", "other id"])
@@ -535,6 +546,7 @@ async def test_switch_stays_whole_if_its_id_is_reused(nested: Network, name: str
     assert nested.read()["sw9"]["ports"] == ["sw9:1"]
 
 
+@pytest.mark.long
 @slow
 async def test_reused_id_of_a_switch_casts_no_doubt_on_its_many_cables(nested: Network) -> None:
     for number in range(12):
@@ -621,6 +633,7 @@ async def test_switch_that_returns_in_its_grace_period_needs_no_write(net: Netwo
     assert read_lines(await net.sync()) == {}
 
 
+@pytest.mark.long
 @slow
 async def test_only_end_of_a_cable_moves_when_the_grace_period_is_over(
     net: Network, monkeypatch: pytest.MonkeyPatch
@@ -637,6 +650,7 @@ async def test_only_end_of_a_cable_moves_when_the_grace_period_is_over(
     assert net.read()["patch-77"]["ends"] == ["sw3:1"]
 
 
+@pytest.mark.long
 @slow
 async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None:
     by_hand = net.cli.sandbox.store.create("LabAddress", {"name": "by hand", "port": net.find("sw1:1")})
@@ -672,6 +686,7 @@ async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable
     assert {"sw1", "ip", CABLE}.isdisjoint(net.read())
 
 
+@pytest.mark.long
 @slow
 @pytest.mark.parametrize(("cable", "far_end"), [("new cable", "sw5:1"), ("c1", "sw2:1"), ("c1", "sw5:1")])
 async def test_revert_leaves_two_ends_on_the_cable_of_a_switch_that_it_cannot_delete(

@@ -52,6 +52,7 @@ async def test_other_rows_are_applied_and_nothing_is_given_up(
         assert "core2" in sheets.names
 
 
+@pytest.mark.long
 async def test_waiting_delete_outlasts_an_unreadable_row_in_either_file(sheets: Sheets) -> None:
     await sheets.sync()
     sheets.remove("sw3")

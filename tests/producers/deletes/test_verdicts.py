@@ -2,6 +2,8 @@
 
 from unittest import mock
 
+import pytest
+
 from ledger import PlanOptions
 from ledger.app.context import Context
 from ledger.app.sync.status import get_sync
@@ -79,6 +81,7 @@ async def test_pasted_row_reports_a_switch_that_an_earlier_pass_has_released(she
     assert "sw4" not in sheets.names
 
 
+@pytest.mark.long
 async def test_port_that_the_row_of_an_unknown_host_may_describe_is_named_with_that_row(
     sheets: Sheets, context: Context
 ) -> None:
@@ -133,6 +136,7 @@ async def test_blocked_delete_of_a_site_names_the_row_that_has_no_other_site(she
     assert "fra" not in sheets.names
 
 
+@pytest.mark.long
 async def test_dry_run_and_review_say_why_each_object_is_deleted(sheets: Sheets) -> None:
     in_service = {"field": "note", "operation": "not contains", "value": "decom"}
     sheets.syncs["sheets"] = [SITES, DEVICES | {"filters": [in_service]}, PORTS]

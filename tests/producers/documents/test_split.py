@@ -113,6 +113,7 @@ def draw_inventory(random: Random) -> Inventory:
     return {"Site": {site: {} for site in sites}, "Host": hosts, "Port": ports or {"p": {"id": 9, "host": name}}}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_any_changes_of_a_sync_can_be_applied_later(

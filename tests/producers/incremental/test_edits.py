@@ -100,6 +100,7 @@ async def sources(app: Application, cli: CommandLine, monkeypatch: pytest.Monkey
     return sources
 
 
+@pytest.mark.long
 async def test_update_is_planned_once_by_its_own_source(sources: Sources) -> None:
     await sources.settle("sheet", "places")
     for columns in ({"note": "new"}, {"site": "ber", "serves": ["ams", "cph"]}, {"note": None, "site": None}):
@@ -110,6 +111,7 @@ async def test_update_is_planned_once_by_its_own_source(sources: Sources) -> Non
     assert await sources.list_planning("net", "sheet", "sheet") == []
 
 
+@pytest.mark.long
 async def test_manual_edit_is_planned_by_the_sources_that_read_its_field(sources: Sources) -> None:
     await sources.settle("sheet", "net")
     sources.edit("sw1", unmapped="by hand")
@@ -135,6 +137,7 @@ async def test_written_value_that_somebody_sets_back_is_written_again(sources: S
     assert sources.read_note("sw1") == "new"
 
 
+@pytest.mark.long
 async def test_claim_on_a_field_that_a_source_reads_makes_it_plan(sources: Sources) -> None:
     await sources.settle("notes", "sheet", "net")
 
@@ -154,6 +157,7 @@ async def test_release_of_a_value_is_announced_once(sources: Sources) -> None:
     assert not (await sources.sync("sheet")).plan.warnings
 
 
+@pytest.mark.long
 async def test_waiting_request_makes_only_an_edit_of_its_own_objects_plan(sources: Sources) -> None:
     del sources.rows["net"]["sw2"], sources.rows["net"]["sw3"]
     request = (await sources.sync("net")).held_run
@@ -167,6 +171,7 @@ async def test_waiting_request_makes_only_an_edit_of_its_own_objects_plan(source
     assert await sources.list_planning("net") == ["net"]
 
 
+@pytest.mark.long
 async def test_dropped_object_is_deleted_once_another_source_unlinks_it(sources: Sources) -> None:
     await sources.sync("net", sw1={"serves": ["ber"]})
     del sources.rows["places"]["ber"]
@@ -193,6 +198,7 @@ async def test_new_link_that_explains_a_former_name_is_followed_by_a_plan(source
     assert (await sources.sync("net")).plan.counts["update"] == 1
 
 
+@pytest.mark.long
 async def test_new_drift_policy_of_another_source_makes_a_source_plan(sources: Sources) -> None:
     await sources.settle("notes", "net")
 

@@ -19,6 +19,7 @@ def main() -> Iterator[LiveBranch]:
         yield LiveBranch(LiveInfrahub(sandbox.url, TOKEN), "main")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.rules("A63", "C38")
 @pytest.mark.parametrize("on_main", [True, False])

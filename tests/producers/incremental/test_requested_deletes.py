@@ -301,6 +301,7 @@ async def test_computed_value_that_is_not_mapped_forces_no_full_read(net: Networ
     assert run.source_read == "incremental", run.source_read_detail
 
 
+@pytest.mark.long
 async def test_missed_changes_never_let_a_delete_bypass_a_person(net: Network) -> None:
     """For more rounds and their outcomes, set ``DELETE_ROUNDS`` and pass ``-s --timeout=0``.
 

@@ -102,6 +102,7 @@ async def test_shortcut_reads_no_objects_and_leaves_no_files(site: Installation)
     assert status.last_success != before.last_success
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_shortcut_and_caches_serve_a_process_with_another_hash_seed(cli: CommandLine) -> None:
     def sync_with_seed(seed: int) -> Any:
@@ -147,6 +148,7 @@ async def test_person_can_release_changes_that_a_shortcut_has_repeated(site: Ins
     assert site.read() == {"a": "old"}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_command_says_which_pass_it_made_and_does_not_import_the_planner(cli: CommandLine) -> None:
     cli.source(*make_tags("ab"))
@@ -227,6 +229,7 @@ async def test_change_during_planning_is_found_by_the_next_pass(site: Installati
     assert (await site.get_status()).state == "waiting"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_configuration_ends_the_shortcut(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     shutil.copytree(site.cli.folder / "data", site.cli.folder / "copy")
@@ -272,6 +275,7 @@ async def test_new_schema_ends_the_shortcut(site: Installation) -> None:
     assert not await takes_shortcut(site)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_only_relevant_events_end_the_shortcut(site: Installation, private_dsns: dict[str, str]) -> None:
     await site.app.sync(write_document(site, "makers", "OrganizationManufacturer", name="acme"))
@@ -348,6 +352,7 @@ async def test_failed_pass_is_not_followed_by_a_shortcut(site: Installation) -> 
     assert not await takes_shortcut(site)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_retry_ends_the_shortcut_when_it_is_due_or_requested(
     site: Installation, caplog: pytest.LogCaptureFixture
@@ -423,6 +428,7 @@ class RevisedSource(PlainSource):
         return os.environ.get("REVISION")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_source_that_cannot_tell_is_always_read(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     names = ("PlainSource", "RevisedSource")

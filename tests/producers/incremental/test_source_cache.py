@@ -75,6 +75,7 @@ def read_revision(server: LoggedServer, endpoint: str = "dcim.interfaces") -> st
     return revision
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @BOTH
 @settings(max_examples=8, deadline=None)
@@ -94,6 +95,7 @@ def test_plans_agree_after_random_edits(sandbox: RunningSandbox, name: str, rand
             assert run.source_read == ("full" if "add_custom_field" in chosen else "incremental")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @BOTH
 async def test_plans_agree_after_each_edit(server: LoggedServer, sandbox: RunningSandbox, tmp_path: Path) -> None:

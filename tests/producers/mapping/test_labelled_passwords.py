@@ -188,6 +188,7 @@ async def test_old_value_stays_until_the_password_is_removed(lab: Lab, later: st
     assert not run.warnings
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_status_warns_and_the_export_has_no_password(cli: CommandLine, private_cli_database: Path) -> None:
     cli.data_dir = private_cli_database  # Other tests have a sync of this name too.

@@ -74,6 +74,7 @@ async def test_links_that_a_failed_run_removed_are_no_edits(app: Application, ex
     assert get_links(example) == ({"p"}, {"c", "p"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("continue_on_error", [False, True])
 async def test_links_are_restored_for_as_long_as_a_replacement_is_denied(
     app: Application, example: Pipeline, continue_on_error: bool
@@ -96,6 +97,7 @@ async def approve_request(app: Application, result: SyncResult) -> ExitCode:
     return (await app.wait(result.held_run.run_id)).exit_code
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("continue_on_error", [False, True])
 async def test_next_pass_restores_the_links_of_an_approved_replacement_that_was_denied(
     app: Application, example: Pipeline, continue_on_error: bool
@@ -111,6 +113,7 @@ async def test_next_pass_restores_the_links_of_an_approved_replacement_that_was_
     assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 2)
 
 
+@pytest.mark.long
 async def test_replacement_does_not_wait_for_links_that_would_be_held_too(app: Application, example: Pipeline) -> None:
     await sync_place(app, example, "Campus")
     example.sandbox.faults.add(FaultRule(answer=DENIED, mutation="LabCampusDelete"))

@@ -72,6 +72,7 @@ async def test_choice_among_three_sources_overrules_each_until_it_says_something
     assert (await lab.plan("a", host(note="a"), force_conflicts=True)).conflicts == {"overruled": 1}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("update_only", [True, False], ids=["missing row", "missing columns"])
 async def test_gaps_in_either_export_change_nothing(lab: Lab, update_only: bool) -> None:
     await lab.sync("inventory", PLACES | {"Host": {"h": {}, "other": {}}})
@@ -99,6 +100,7 @@ async def test_gaps_in_either_export_change_nothing(lab: Lab, update_only: bool)
     assert (lab.find("h").read("note"), lab.get_peers("h", "place")) == ("b", {"b"})
 
 
+@pytest.mark.long
 async def test_chosen_value_stays_while_an_ordinary_entry_lacks_its_row(lab: Lab) -> None:
     rows = {source: PLACES | host(note=source, place=source) for source in "ab"}
     for source in "ab":

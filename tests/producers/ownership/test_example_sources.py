@@ -33,6 +33,7 @@ def write_subset(config_file: Path, folder: Path, patterns: Mapping[str, str] = 
     return write_config(folder, rows, mapping, name=config["name"]).path
 
 
+@pytest.mark.long
 @pytest.mark.rules("H30")
 async def test_sources_are_silent_after_first_round(
     app: Application, context: Context, example: Pipeline, tmp_path: Path

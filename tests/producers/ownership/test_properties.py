@@ -373,6 +373,7 @@ class History:
             assert is_settled((await self.plan(source)).run)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("is_mirror", [False, True], ids=["default", "mirror"])

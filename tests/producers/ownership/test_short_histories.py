@@ -114,6 +114,7 @@ def test_rules_follow_the_model(part: str, ranks: tuple[int, ...], length: int) 
                 reached.append((history, field, after))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("part", "ranks", "length"),
     [
@@ -173,6 +174,7 @@ def build_row(statement: str) -> dict[str, Any]:
     return {"note": statement, "place": statement or None, "tags": ["t"] if statement == "x" else []}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("turns", "ranks", "update_only"),
@@ -212,6 +214,7 @@ async def test_passes_follow_the_model(lab: Lab, turns: str, ranks: tuple[int, .
     assert await lab.list_drift() == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("history", "update_only"),

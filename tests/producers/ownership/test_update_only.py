@@ -289,6 +289,7 @@ async def test_children_of_an_ordinary_row_wait_for_its_rename(team: AssetTeam) 
 # Renames
 
 
+@pytest.mark.long
 async def test_row_keeps_its_node_after_a_rename_until_another_object_matches(team: AssetTeam) -> None:
     mapping = [HOSTS, PORTS]
     await team.sync_sheet(host("SW1", "first", note="first"), mapping=mapping)
@@ -419,6 +420,7 @@ async def test_export_that_matches_nothing_any_more_is_held(team: AssetTeam) -> 
     assert [hold.cause for hold in run.holds] == ["mass_delete"]
 
 
+@pytest.mark.long
 async def test_renamed_column_is_held_even_if_it_was_only_half_filled(team: AssetTeam) -> None:
     names = [f"sw{number}" for number in range(1, 11)]
     serials = {name: f"F-{name}" for name in names[:5]}
@@ -434,6 +436,7 @@ async def test_renamed_column_is_held_even_if_it_was_only_half_filled(team: Asse
     assert (await team.get_state("sw1")).owners["serial"] == "sheet"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("had_lost_before", [False, True])
 async def test_losing_value_is_not_new_when_its_entry_returns(team: AssetTeam, had_lost_before: bool) -> None:
     if had_lost_before:
@@ -466,6 +469,7 @@ async def test_removed_entry_has_no_row_in_the_view_of_claims(team: AssetTeam) -
 # Deletes
 
 
+@pytest.mark.long
 async def test_claims_on_an_object_its_children_and_its_referrers_block_no_delete(team: AssetTeam) -> None:
     team.lab.pipeline.add("LabLease", name="l1")
     leases = enrich("LabLease", ["name"], mapped("name"), mapped("port", reference="LabPort"), endpoint="leases")
@@ -481,6 +485,7 @@ async def test_claims_on_an_object_its_children_and_its_referrers_block_no_delet
     assert (run.findings, run.omissions.unmatched_rows) == ((), 2)
 
 
+@pytest.mark.long
 async def test_entry_that_becomes_update_only_stops_keeping_objects_without_a_hold(team: AssetTeam) -> None:
     names = [f"sw{number}" for number in range(1, 8)]
     await team.sync_netbox(*names)
@@ -508,6 +513,7 @@ def list_held(plan: Plan) -> list[tuple[str, str | None]]:
     return sorted((change.kind, change.hold_cause) for change in writes)
 
 
+@pytest.mark.long
 async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam) -> None:
     row, mapping = host("SW1", "uplink", serial="F1", note=""), [HOSTS, PORTS]
     await team.sync_sheet(row, mapping=mapping)
@@ -527,6 +533,7 @@ async def test_unchanged_row_stays_with_its_device_and_its_ports(team: AssetTeam
     assert list_held(displaced) == [("LabHost", "reassigned_ids"), ("LabPort", "reassigned_ids")]
 
 
+@pytest.mark.long
 async def test_old_value_is_held_if_it_returns_after_the_row_has_moved_without_it(team: AssetTeam) -> None:
     rows = [{"name": "SW1", "serial": "F1"}, {"name": "SW2", "serial": "F2"}]
     await team.sync_sheet(*rows)
@@ -536,6 +543,7 @@ async def test_old_value_is_held_if_it_returns_after_the_row_has_moved_without_i
     assert list_held(await team.plan("sheet", rows, [HOSTS])) == [("LabHost", "reassigned_ids")] * 2
 
 
+@pytest.mark.long
 async def test_old_value_is_held_after_a_blank_row_has_taken_its_device(team: AssetTeam) -> None:
     row, blank_row = {"name": "SW1", "serial": "F1"}, {"name": "sw1-old", "serial": ""}
     await team.sync_sheet(row)
@@ -551,6 +559,7 @@ async def test_old_value_is_held_after_a_blank_row_has_taken_its_device(team: As
     assert team.read("serial")["sw1"] == "F1"
 
 
+@pytest.mark.long
 async def test_old_value_is_held_if_another_source_has_kept_it_off_the_new_device(team: AssetTeam) -> None:
     await team.sync_sheet({"name": "sw1", "serial": "F1"})
     await team.sync_netbox(*REPLACED)
@@ -561,6 +570,7 @@ async def test_old_value_is_held_if_another_source_has_kept_it_off_the_new_devic
     assert list_held(await team.plan("sheet", [row], [HOSTS])) == [("LabHost", "reassigned_ids")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("moves_without_them", [False, True])
 async def test_links_that_are_claimed_on_their_peers_are_held_once_the_old_device_is_deleted(
     team: AssetTeam, moves_without_them: bool
@@ -584,6 +594,7 @@ async def test_links_that_are_claimed_on_their_peers_are_held_once_the_old_devic
     assert team.lab.get_peers("ip2", "port") == {"GigabitEthernet0/1"}
 
 
+@pytest.mark.long
 async def test_value_that_was_only_requested_is_held_until_the_row_has_had_another(team: AssetTeam) -> None:
     for row in ({"name": "SW1", "serial": "F1"}, {"name": "SW1", "note": "no serial this time"}):
         await team.lab.pipeline.request_approval(await team.plan("sheet", [row], [HOSTS]))
@@ -629,6 +640,7 @@ async def test_address_that_was_only_requested_is_held_for_the_next_port(
     assert (await plan("ip2")).held_part is None
 
 
+@pytest.mark.long
 async def test_history_is_read_only_for_the_first_value_of_a_row(team: AssetTeam) -> None:
     await team.sync_sheet({"name": "sw1", "serial": "F1"})
     look_up = mock.AsyncMock(return_value=[])
@@ -651,6 +663,7 @@ async def test_swapped_names_move_no_value_unasked(team: AssetTeam) -> None:
     assert updated.operations_count == 0
 
 
+@pytest.mark.long
 async def test_port_decides_for_itself_if_its_host_has_no_values(team: AssetTeam) -> None:
     mapping = [HOSTS, PORTS]
     await team.sync_sheet(host("sw1", "old"), mapping=mapping)
@@ -660,6 +673,7 @@ async def test_port_decides_for_itself_if_its_host_has_no_values(team: AssetTeam
     assert team.read("note", "LabPort") == {"sw1-old": "old", "sw1": "new", "sw2": None, "sw3": None}
 
 
+@pytest.mark.long
 async def test_links_stay_with_their_device_while_another_table_moves(team: AssetTeam) -> None:
     await team.lab.sync("tags", {"Tag": {"leased": {}, "core": {}}})
     mapping = [HOSTS, enrich("LabHost", ["name"], HOSTNAME, mapped("tags", reference="LabTag"), endpoint="tagged")]

@@ -45,6 +45,7 @@ def plans(tmp_path_factory: pytest.TempPathFactory) -> DailyPlans:
     return DailyPlans(tmp_path_factory.mktemp("days"))
 
 
+@pytest.mark.long
 @pytest.mark.rules("A41", "A42", "A43", "H5", "H7", "H11")
 async def test_day0_on_an_empty_destination_creates_every_selected_row(plans: DailyPlans) -> None:
     run = plans.day0
@@ -65,6 +66,7 @@ def print_checksums(folder: str) -> None:
     sys.stdout.write(f"{plans.day0.plan_checksum} {plans.day1.plan_checksum}")
 
 
+@pytest.mark.long
 def test_checksums_do_not_depend_on_the_hash_seed(plans: DailyPlans, tmp_path: Path) -> None:
     code = f"from {__name__} import print_checksums; print_checksums({str(tmp_path)!r})"
     environment = {**os.environ, "PYTHONHASHSEED": "77"}
@@ -158,6 +160,7 @@ def test_references_resolve_to_expected_peer_kinds(plans: DailyPlans) -> None:
     assert all(item.peers[0]["vlan_group"]["peer_kind"] in ("LocationSite", "IpamVLANGroup") for item in prefixes)
 
 
+@pytest.mark.long
 @pytest.mark.rules("P61", "G11")
 async def test_panel_names_collide_without_transform(tmp_path: Path) -> None:
     def edit(document: dict[str, Any]) -> None:
@@ -171,6 +174,7 @@ async def test_panel_names_collide_without_transform(tmp_path: Path) -> None:
     assert run.counts == {"create": 3141, "update": 0, "remove": 0, "skip": 150, "none": 1}
 
 
+@pytest.mark.long
 @pytest.mark.rules("A42", "P148")
 async def test_device_type_library_converges_and_differs_from_netbox(tmp_path: Path) -> None:
     def keep_one_kind_of_port(document: dict[str, Any]) -> None:

@@ -150,6 +150,7 @@ def generate_inventory(random: Random, day: int, omitted: Mapping[str, str]) -> 
     return inventory
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.rules("H31", "H32")
 @settings(max_examples=15, deadline=None, derandomize=True)

@@ -76,6 +76,7 @@ async def test_corrected_write_is_tried_at_once(site: Installation) -> None:
     assert ((await site.sync()).state, site.read()) == ("in_sync", {"a": "corrected"})
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_retries_come_last_and_take_turns(site: Installation) -> None:
     write(site, a="poison a", b="poison b", c="poison c")
@@ -158,6 +159,7 @@ async def test_unattended_pass_plans_again_if_another_source_wrote_first(site: I
     assert (result.exit_code, site.read()) == (ExitCode.DONE, {"a": "old", "b": "old", "c": "old", "d": "new"})
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: Clock) -> None:
     async def edit_and_sync() -> tuple[str, str]:
@@ -178,6 +180,7 @@ async def test_value_that_does_not_stay_is_a_problem(site: Installation, clock: 
     assert await edit_and_sync() == ("in_sync", "old")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 async def test_object_that_is_deleted_after_every_pass_is_a_problem(site: Installation) -> None:
@@ -199,6 +202,7 @@ async def test_document_that_creates_is_not_planned_again_after_a_write(site: In
     assert result["earlier_runs"] == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_sync_gets_past_an_address_that_is_in_use(site: Installation) -> None:
     cli, store = site.cli, site.cli.sandbox.store

@@ -43,6 +43,7 @@ def mapping(schema: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) ->
 
 # The first seed renames the site and VLANs, and pastes a row. The second re-patches the cable of a retired switch.
 # The third changes the label and the status of a cable in one edit.
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [("", _CABLES_EXEMPT, _CABLES_EXEMPT)], ids=["campus"])
 @pytest.mark.parametrize("seed", list_seeds("SHEET_SEEDS", "7,28,1"))
 async def test_sites_vlans_and_cables_keep_their_ids(

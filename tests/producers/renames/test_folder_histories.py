@@ -41,6 +41,7 @@ def mapping(schema: dict[str, Any], tmp_path_factory: pytest.TempPathFactory) ->
 
 # The default seeds retire a switch, approve a rename, reject another, and approve a replacement.
 # The last one changes the model of a switch whose vendor is unknown.
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [("", _ALL_DELETES)], ids=["edits"])
 @pytest.mark.parametrize("seed", list_seeds("SHEET_SEEDS", "1,3,7,33,38,242"))
 async def test_edits_change_only_the_objects_that_they_concern(

@@ -48,6 +48,7 @@ async def test_exchanged_names_are_manual_edits_that_can_be_undone(
     assert sheets.read() == original
 
 
+@pytest.mark.long
 @each_exchange
 async def test_source_can_follow_exchanged_names_that_were_kept(sheets: CabledSheets, names: tuple[str, ...]) -> None:
     await sheets.sync()
@@ -131,6 +132,7 @@ async def test_bulk_edit_after_an_exchange_waits_whatever_the_options(sheets: Ca
         await sheets.ask(OVERWRITE)
 
 
+@pytest.mark.long
 async def test_new_row_with_a_kept_name_creates_no_second_site(sheets: CabledSheets) -> None:
     await sheets.sync()
     sheets.edit(sheets.find("ams"), name="amsterdam")
@@ -168,6 +170,7 @@ async def test_old_switch_that_is_renamed_in_infrahub_first_is_replaced_without_
     assert sheets.read()[sheets.find("ip1")]["port"] == sheets.read()[sheets.find("sw1")]["ports"]
 
 
+@pytest.mark.long
 async def test_row_waits_before_it_moves_to_a_hand_made_object_with_its_name(sheets: CabledSheets) -> None:
     sheets.omit_serials()
     await sheets.sync()

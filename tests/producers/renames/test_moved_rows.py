@@ -20,6 +20,7 @@ async def sync_sheet(site: Installation, **descriptions: str) -> SyncResult:
     return await site.app.sync(config.path)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_move_stays_held_and_then_rejected_after_another_row_has_taken_its_object(site: Installation) -> None:
     site.cli.source({"name": "a"}, {"name": "b"})
@@ -40,6 +41,7 @@ async def test_move_stays_held_and_then_rejected_after_another_row_has_taken_its
     assert site.read() == {"a": "F9", "x": "F1"}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(("is_pruned", "interim_cell"), [(True, "F1"), (False, "F1"), (True, "")])
 async def test_row_that_is_behind_is_held_once_its_object_is_deleted(
@@ -72,6 +74,7 @@ async def test_row_that_is_behind_is_held_once_its_object_is_deleted(
     assert site.read()["a"] == "F9"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("has_pass_in_between", [False, True])
 async def test_unchanged_row_is_held_after_a_person_has_replaced_its_object(

@@ -13,6 +13,7 @@ __all__ = ["cli", "sheets"]
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("seed", list_seeds("SHEET_SEEDS", "1-6"))
 async def test_no_object_receives_the_values_of_another_without_a_decision(
     sheets: Sheets, seed: int, record_property: Callable[[str, object], None]

@@ -174,6 +174,7 @@ async def test_row_that_was_away_is_renamed_after_approval(lab: Lab) -> None:
 # Keys that pass to another object
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_objects_that_met_under_one_name_can_be_separated_as_advised(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"x": {"id": 1}}}, config=TRACKED)
@@ -233,6 +234,7 @@ async def test_rename_that_waits_for_the_correction_of_a_nameless_row_is_a_probl
     assert (problem.examples, run.deletes_count) == (["LabHost 'old'"], 0)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, PRUNE], ids=["without prune", "with prune"])
 async def test_object_that_another_source_dropped_last_is_replaced_after_approval(
@@ -523,6 +525,7 @@ async def plan_unwritten_rename(lab: Lab, inventory: Inventory) -> Plan:
     return get_only_changes(run)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("reused", [{"Host": {"new": {"id": 1}}}, numbered("new")], ids=["no-write", "child-writes"])
 async def test_rejected_rename_without_a_write_is_matched_by_key(lab: Lab, reused: Inventory) -> None:
@@ -581,6 +584,7 @@ async def test_doubted_renames_that_cannot_be_written_can_be_rejected(lab: Lab) 
     assert (lab.find("x").id, lab.find("y").id) == before
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_approved_renames_are_written_once_that_is_possible(lab: Lab) -> None:
     run = await plan_impossible_swap(lab)

@@ -24,6 +24,7 @@ async def sync(site: Installation, source: str, rows: dict[str, str], *, force: 
     return result.held_run.run_id if result.held_run else None
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("later", [{"b": "first", "c": "second"}, {}], ids=["renamed", "deleted"])
 async def test_new_object_waits_for_the_name_and_gets_its_own_node(site: Installation, later: dict[str, str]) -> None:
     await sync(site, "east", {"a": "first", "b": "second"})
@@ -39,6 +40,7 @@ async def test_new_object_waits_for_the_name_and_gets_its_own_node(site: Install
     assert site.find("a") != old_node
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("later", [{"b": "first", "c": "second"}, {}], ids=["renamed", "deleted"])
 async def test_name_stays_outgoing_from_a_lifted_rejection_until_the_next_pass(
     site: Installation, later: dict[str, str]
@@ -104,6 +106,7 @@ async def test_peer_that_takes_the_name_of_a_deleted_one_stays_linked_throughout
     assert lab.get_peers("t", "hosts") == {"b"}
 
 
+@pytest.mark.long
 async def test_child_keeps_its_links_while_the_row_id_of_its_parent_is_in_doubt(lab: Lab) -> None:
     options: dict[str, Any] = {"config": {"track_renames": True}, "by_place": True, "prune": True}
     before: Inventory = {

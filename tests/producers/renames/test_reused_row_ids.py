@@ -55,6 +55,7 @@ async def test_row_is_renamed_once_its_new_id_is_recorded(site: Installation) ->
     assert sorted(site.read()) == ["a", "x"]
 
 
+@pytest.mark.long
 async def test_approval_ends_the_doubt_about_an_id(site: Installation) -> None:
     await sync(site, {1: "a", 2: "b"})
     await sync(site, {1: "a"}, PARTIAL)
@@ -96,6 +97,7 @@ async def test_id_is_still_missed_after_a_revert_has_restored_it(site: Installat
     assert sorted(site.read()) == ["a", "b", "c"]
 
 
+@pytest.mark.long
 async def test_restored_id_is_trusted_once_its_row_has_been_back(site: Installation) -> None:
     await drop_and_revert(site, PlanOptions(prune=True))
     await sync(site, {1: "a", 2: "b", 3: "c"})

@@ -59,6 +59,7 @@ async def test_request_names_both_objects_and_what_each_answer_does(
         assert "leave the objects as they are" in text
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "config"),
     [
@@ -86,6 +87,7 @@ async def test_ports_cables_and_addresses_wait_until_an_approval(
     assert (sheets.find("sw1"), sheets.read()[first_id]["serial"]) == (first_id, "SN2")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("config", [{}, {"prune_after": "0s"}], ids=["prune", "grace"])
 async def test_rejection_keeps_the_switches_apart_through_later_edits(
     sheets: CabledSheets, config: dict[str, str]
@@ -110,6 +112,7 @@ async def test_rejection_keeps_the_switches_apart_through_later_edits(
     await sheets.assert_quiet()
 
 
+@pytest.mark.long
 async def test_rejection_outlasts_the_row_of_the_old_switch(sheets: CabledSheets) -> None:
     await sheets.sync()
     retire_sw1(sheets)
@@ -122,6 +125,7 @@ async def test_rejection_outlasts_the_row_of_the_old_switch(sheets: CabledSheets
     assert list_causes(await sheets.ask()) == ["doubted_match"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_rejected", [False, True], ids=["waiting", "rejected"])
 async def test_rename_in_infrahub_ends_the_question(sheets: CabledSheets, is_rejected: bool) -> None:
     await sheets.sync()
@@ -142,6 +146,7 @@ async def test_rename_in_infrahub_ends_the_question(sheets: CabledSheets, is_rej
     assert sheets.find("eth9") in new_switch["ports"]
 
 
+@pytest.mark.long
 async def test_corrected_serial_ends_the_request_and_frees_the_other_changes(sheets: CabledSheets) -> None:
     await sheets.sync()
     sheets.replace("sw1,,SN1", "sw1,moved,SN2")
@@ -244,6 +249,7 @@ def track_devices(sheets: CabledSheets) -> None:
     sheets.syncs["sheets"] = [SITES, DEVICES]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("serial", ["SN3", "TBD"])
 async def test_shifted_row_id_does_not_give_a_switch_another_identity(sheets: CabledSheets, serial: str) -> None:
     track_devices(sheets)
@@ -283,6 +289,7 @@ async def add_second_source(sheets: CabledSheets) -> None:
     sheets.files["nics"] = "device,name,note\n"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_approved", [True, False], ids=["approved", "rejected"])
 async def test_port_waits_if_its_switch_contradicts_another_source(sheets: CabledSheets, is_approved: bool) -> None:
     await add_second_source(sheets)
@@ -326,6 +333,7 @@ async def test_second_sheet_does_not_duplicate_a_switch_whose_rename_waits(sheet
     await sheets.ask(name="rooms")
 
 
+@pytest.mark.long
 async def test_asset_sheet_does_not_exchange_two_serials(sheets: CabledSheets) -> None:
     sheets.omit_serials()
     sheets.syncs["assets"] = [

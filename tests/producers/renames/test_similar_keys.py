@@ -267,6 +267,7 @@ async def test_devices_with_own_rows_and_ports_of_different_devices_are_not_comp
 # Totals
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cells", ["Total,,4,4", "GRAND TOTAL:,,,", "Total devices: 4,,,ams", "4,,,Totals"])
 async def test_nothing_is_created_from_a_row_of_totals(sheets: Sheets, cells: str) -> None:
     await sheets.sync()

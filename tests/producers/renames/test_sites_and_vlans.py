@@ -111,6 +111,7 @@ async def test_renamed_site_keeps_its_racks_and_their_values_in_one_request(shee
     assert sheets.read() == expected
 
 
+@pytest.mark.long
 async def test_confirmed_rename_and_a_later_delete_are_no_exceptions_in_the_audit_report(sheets: Sheets) -> None:
     sheets.replace("York", "York DC")
     await sheets.approve(await sheets.sync())
@@ -138,6 +139,7 @@ async def test_rejected_rename_writes_nothing_and_asks_to_replace_the_site_or_vl
     assert sheets.read() == before
 
 
+@pytest.mark.long
 async def test_site_follows_most_of_its_devices_while_the_sheet_is_edited_further(sheets: Sheets) -> None:
     site_id, rack_id = sheets.find("York"), sheets.find("York/R1")
     sheets.cli.sandbox.store.update(sheets.find("sw1"), {"location": sheets.find("R3")}, branch="main")
@@ -197,6 +199,7 @@ async def test_ordinary_edit_applies_without_a_question_about_a_rename(sheets: S
     assert result.plan.counts["update"] > 0
 
 
+@pytest.mark.long
 async def test_only_the_owner_of_a_shared_site_is_asked_to_rename_it(sheets: Sheets) -> None:
     sites = entry("LocationSite", "servers", ["name"], mapped("name", "site"))
     servers = entry("DcimDevice", "servers", ["name"], mapped("name"), mapped("location", "site", "LocationSite"))

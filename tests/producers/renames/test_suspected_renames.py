@@ -63,6 +63,7 @@ def rename_in_infrahub(sheets: Sheets) -> None:
 # Approving
 
 
+@pytest.mark.long
 @each_mode
 async def test_one_request_waits_until_its_approval_renames_the_object(
     sheets: Sheets, options: PlanOptions, config: dict[str, Any]
@@ -85,6 +86,7 @@ async def test_one_request_waits_until_its_approval_renames_the_object(
     assert sheets.read() == expected
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_renamed", [True, False], ids=["renamed", "replaced"])
 async def test_reused_hardware_keeps_its_dropped_port_and_address_until_an_approval(
     sheets: Sheets, is_renamed: bool
@@ -110,6 +112,7 @@ async def test_reused_hardware_keeps_its_dropped_port_and_address_until_an_appro
     assert sheets.names.isdisjoint({"sw1", "ip1"})
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_approved", [True, False], ids=["approved", "rejected"])
 async def test_sheet_that_does_not_own_the_name_asks_only_for_the_match(sheets: Sheets, is_approved: bool) -> None:
     sheets.syncs["assets"] = [entry("LabDevice", "assets", ["name"], mapped("name"), mapped("serial"))]
@@ -140,6 +143,7 @@ async def test_sheet_that_does_not_own_the_name_asks_only_for_the_match(sheets: 
 # Rejecting
 
 
+@pytest.mark.long
 @each_mode
 async def test_rejection_changes_nothing_and_the_next_request_replaces_the_object(
     sheets: Sheets, options: PlanOptions, config: dict[str, Any]
@@ -162,6 +166,7 @@ async def test_rejection_changes_nothing_and_the_next_request_replaces_the_objec
     assert ("sw1" in sheets.names) == (options is KEEP or bool(config))
 
 
+@pytest.mark.long
 @each_mode
 async def test_rejecting_both_requests_keeps_everything_and_ends_the_questions(
     sheets: Sheets, options: PlanOptions, config: dict[str, Any]
@@ -177,6 +182,7 @@ async def test_rejecting_both_requests_keeps_everything_and_ends_the_questions(
     await assert_settled(sheets, options)
 
 
+@pytest.mark.long
 async def test_rename_is_offered_again_after_a_corrected_typo_or_a_lifted_rejection(sheets: Sheets) -> None:
     await sheets.reject(await rename(sheets))
     node_ids = sheets.read().keys()
@@ -194,6 +200,7 @@ async def test_rename_is_offered_again_after_a_corrected_typo_or_a_lifted_reject
     assert sheets.read().keys() == node_ids
 
 
+@pytest.mark.long
 async def test_rejected_typo_does_not_forbid_the_delete_of_the_site_that_the_switch_leaves(sheets: Sheets) -> None:
     await sheets.sync()
     sheets.replace("sw2", "croe2")
@@ -245,6 +252,7 @@ async def test_one_of_several_renames_can_be_rejected(sheets: Sheets) -> None:
     assert (sheets.read(), await list_waiting(sheets)) == (expected, [get_request(replacement)])
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_merged", [True, False], ids=["merged", "closed"])
 async def test_approved_rename_is_proposed_and_closing_the_proposal_rejects_it(sheets: Sheets, is_merged: bool) -> None:
     async def propose() -> SyncResult:
@@ -272,6 +280,7 @@ async def test_approved_rename_is_proposed_and_closing_the_proposal_rejects_it(s
 # What else happens while a request waits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_rejected", [False, True], ids=["waiting", "rejected"])
 async def test_later_edit_that_removes_the_evidence_does_not_replace_the_object(
     sheets: Sheets, is_rejected: bool
@@ -285,6 +294,7 @@ async def test_later_edit_that_removes_the_evidence_does_not_replace_the_object(
         assert list_causes(await edit_and_sync(sheets)) == ["similar key" if is_rejected else "suspected rename"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "config"), [(PRUNE, {}), (KEEP, {"on_drift": "hold"})], ids=["prune", "protected edits"]
 )
@@ -313,6 +323,7 @@ async def test_other_edits_of_the_row_stop_waiting_after_a_rename_in_infrahub(sh
     assert (sheets.read()[sheets.find("core1")]["note"], await list_waiting(sheets)) == ("moved", [])
 
 
+@pytest.mark.long
 def test_only_the_replacement_needs_an_approver_of_deletes(sheets: Sheets) -> None:
     sheets.cli.declare("require_approval = { deletes = true }")
     command = ("sync", "--yes", "--prune", "--config-file")
@@ -353,6 +364,7 @@ def test_request_names_an_unrelated_delete_beside_the_rename(sheets: Sheets) -> 
     assert "'sw1' becomes LabDevice 'core1'" in output
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_approved", [True, False], ids=["approved", "renamed"])
 async def test_ports_of_another_sync_wait_too(sheets: Sheets, is_approved: bool) -> None:
     sheets.syncs = {"sheets": [SITES, DEVICES], "ports": [PORTS, ADDRESSES]}
@@ -376,6 +388,7 @@ async def test_ports_of_another_sync_wait_too(sheets: Sheets, is_approved: bool)
     assert sheets.read().keys() == before.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["sheets", "ports"], ids=["same sync", "other sync"])
 async def test_sheets_that_still_have_the_old_name_after_the_approval_lose_nothing(sheets: Sheets, name: str) -> None:
     if name == "ports":
@@ -412,6 +425,7 @@ async def test_sheets_that_are_edited_one_by_one_make_one_request(sheets: Sheets
     assert sheets.read().keys() == before.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("good", "bad"),
     [("1,core1,,", "1,core1,a,b,"), ("2,sw2,,", "2,sw2,a,b,"), ("1,core1,,", f"1,core1,{'long' * 2000},")],
@@ -432,6 +446,7 @@ async def test_bad_row_lets_no_part_of_a_rename_through(sheets: Sheets, good: st
 # Manual edits
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["hold", "keep"])
 async def test_approved_rename_leaves_the_edits_for_a_request_of_their_own(sheets: Sheets, policy: str) -> None:
     sheets.config = {"on_drift": policy}
@@ -483,6 +498,7 @@ async def test_row_that_fits_several_dropped_objects_can_only_replace_them(sheet
     assert sheets.read() == before
 
 
+@pytest.mark.long
 async def test_released_row_that_returns_under_another_name_is_asked_about_once(sheets: Sheets) -> None:
     await sheets.sync(KEEP)
     sheets.remove("sw1")
@@ -509,6 +525,7 @@ async def test_serial_number_tells_a_replacement_from_a_rename_with_other_edits(
     assert (await sheets.sync()).held_run is not None
 
 
+@pytest.mark.long
 async def test_placeholder_of_a_second_source_does_not_hide_a_rename(sheets: Sheets) -> None:
     site = {"name": "site", "static": "fra", "reference": "LabSite", "create_only": True}
     sheets.syncs["assets"] = [entry("LabDevice", "assets", ["name"], mapped("name"), mapped("note"), site)]
@@ -544,6 +561,7 @@ async def test_name_in_another_case_waits_without_a_serial_number(sheets: Sheets
     assert sheets.read().keys() == before.keys()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("new", ["Sw1", "core1"], ids=["case", "serial"])
 async def test_second_rename_waits_although_the_first_delete_is_still_due(sheets: Sheets, new: str) -> None:
     await sheets.sync()

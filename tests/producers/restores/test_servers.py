@@ -102,6 +102,7 @@ async def test_repair_does_not_store_a_typed_password(site: Installation, store:
     assert site.read() == {"a": f"iLO password: {password}", "b": "new"}
 
 
+@pytest.mark.long
 async def test_each_restore_is_repaired_by_one_decision(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abcd")
     backup = store.back_up()
@@ -166,6 +167,7 @@ async def test_row_that_is_invalid_during_the_repair_is_written_once_it_is_corre
     await assert_edits_are_kept(site, names, "new")
 
 
+@pytest.mark.long
 async def test_writes_that_fail_during_the_repair_undo_no_edits_later(site: Installation, store: SandboxStore) -> None:
     await sync(site, "ab")
     backup = store.back_up()
@@ -188,6 +190,7 @@ async def test_writes_that_fail_during_the_repair_undo_no_edits_later(site: Inst
     assert site.read() == dict.fromkeys("abcd", "new")
 
 
+@pytest.mark.long
 async def test_restore_holds_every_source(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abc")
     await sync(site, "x", source="other")
@@ -211,6 +214,7 @@ async def test_returned_object_can_be_pruned_after_the_repair(site: Installation
     assert sorted(site.read()) == ["a", "b"]
 
 
+@pytest.mark.long
 async def test_edits_reverts_and_branches_are_no_restore(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abc")
     store.create_branch("early")
@@ -251,6 +255,7 @@ async def test_proposal_that_a_restore_removed_is_made_again(site: Installation,
     site.cli.expect(ExitCode.DONE, "verify", "--log-only")
 
 
+@pytest.mark.long
 async def test_repair_can_be_proposed(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abc")
     backup = store.back_up()
@@ -305,6 +310,7 @@ async def test_hold_ends_when_the_known_server_is_back(site: Installation, store
     assert (await site.app.get_run(held.plan.run_id)).state == "superseded"
 
 
+@pytest.mark.long
 async def test_branch_and_proposal_outlast_a_wrong_server(site: Installation, store: SandboxStore) -> None:
     empty = store.back_up()
     await sync(site, "ab")
@@ -374,6 +380,7 @@ async def list_logs(site: Installation) -> set[tuple[str, str]]:
     return {(row.url, row.branch) for row in await (await site.context.get_ledger()).bindings.list_all()}
 
 
+@pytest.mark.long
 async def test_logs_continue_at_a_new_address(site: Installation, store: SandboxStore, old_url: str) -> None:
     cli, node_id = site.cli, site.find("a")
     assert f'aliases = ["{old_url}"]' in cli.expect(1, *SYNC)

@@ -411,6 +411,7 @@ def read_cables(library: CommandLine) -> dict[str, tuple[str, set[str]]]:
     return cables
 
 
+@pytest.mark.long
 def test_edits_of_a_sheet_keep_the_cables_that_they_should(library: CommandLine) -> None:
     folder = library.folder / "inventory"
     folder.mkdir()
@@ -452,6 +453,7 @@ def test_edits_of_a_sheet_keep_the_cables_that_they_should(library: CommandLine)
     assert read_cables(library) == {"7": patched["7"], "C2": patched["sw1:2 <-> sw2:1"]}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_mandatory_ends", [False, True])
 def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: CommandLine) -> None:
     folder = library.folder / "inventory"
@@ -500,6 +502,7 @@ def test_incomplete_end_in_one_cell_is_a_problem_that_keeps_its_cable(library: C
         assert read_cables(library) == first
 
 
+@pytest.mark.long
 def test_repatch_to_a_filtered_device_removes_a_cable_or_its_end(library: CommandLine) -> None:
     folder = library.folder / "inventory"
     folder.mkdir()
@@ -525,6 +528,7 @@ def test_repatch_to_a_filtered_device_removes_a_cable_or_its_end(library: Comman
     assert "keeps its current" not in json.dumps(result)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_same_cable", [True, False])
 def test_new_row_on_the_ports_of_a_dropped_cable_asks_whether_to_rename_it(
     library: CommandLine, is_same_cable: bool

@@ -67,6 +67,7 @@ def test_type_selects_the_kind_of_a_port_and_links_find_each_kind(trial: Trial) 
     assert "Nothing is new." in trial.run("init", "--update")
 
 
+@pytest.mark.long
 def test_port_is_replaced_only_if_its_type_names_another_kind(cli: CommandLine) -> None:
     folder = cli.folder / "inventory"
     folder.mkdir()

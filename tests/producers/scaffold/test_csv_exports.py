@@ -64,6 +64,7 @@ def list_namespaces(trial: Trial) -> list[str]:
     return sorted(trial.list_creates("IpamNamespace"))
 
 
+@pytest.mark.long
 def test_exports_of_netbox_arrive_as_netbox_has_them(trial: Trial, sandbox: RunningSandbox) -> None:
     shutil.copytree(EXPORTS / "netbox", trial.folder / "export")
     trial.run("init", "export")
@@ -103,6 +104,7 @@ def test_exports_of_netbox_arrive_as_netbox_has_them(trial: Trial, sandbox: Runn
     assert len(sandbox.journal.entries()) == writes
 
 
+@pytest.mark.long
 def test_exports_of_nautobot_arrive_as_nautobot_has_them(trial: Trial, sandbox: RunningSandbox) -> None:
     shutil.copytree(EXPORTS / "nautobot", trial.folder / "export")
     report = trial.run("init", "export")

@@ -149,6 +149,7 @@ def test_update_respells_the_custom_fields_of_an_earlier_release_without_a_write
     assert trial.plan() == ()
 
 
+@pytest.mark.long
 def test_sheet_fills_a_field_that_netbox_leaves_empty(trial: Trial) -> None:
     device = row("dcim.devices", 1, "sw1", asset_tag=None, serial="A1")
     trial.serve_source({"dcim.devices": [device]})

@@ -93,6 +93,7 @@ def sync(trial: Trial, name: str, *options: str) -> str:
     return trial.run("sync", "--yes", "--config-file", f"{name}.yml", *options)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("export", "has_ports"),
     [
@@ -130,6 +131,7 @@ def test_export_arrives_as_it_comes_and_a_second_poll_writes_nothing(
     assert "Nothing is new." in trial.run("init", "--update", "--config-file", "tool.yml")
 
 
+@pytest.mark.long
 def test_workbook_arrives_as_it_comes(trial: Trial, sandbox: RunningSandbox) -> None:
     shutil.copytree(DATA / "workbook", trial.folder / "register")
     before = read_back(sandbox)
@@ -160,6 +162,7 @@ def add_source(trial: Trial, sandbox: RunningSandbox, source: str, name: str, *c
     sandbox.store.migrate(trial.schema, {})
 
 
+@pytest.mark.long
 def test_sheet_and_discovery_get_new_fields_and_follow_netbox(
     trial: Trial, sandbox: RunningSandbox, netbox: dict[str, list[Row]]
 ) -> None:

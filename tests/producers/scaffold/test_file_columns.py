@@ -224,6 +224,7 @@ def test_markers_for_an_unknown_value_are_not_written(trial: Trial) -> None:
     assert written.isdisjoint({"N/A", "Unknown", -1})
 
 
+@pytest.mark.long
 def test_marker_in_a_later_poll_replaces_no_value(trial: Trial, sandbox: RunningSandbox, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sheet = trial.folder / "second/hosts.csv"

@@ -38,6 +38,7 @@ def test_sheet_or_else_its_workbook_names_the_kind(trial: Trial, file: str, titl
     assert "Nothing is new." in trial.run("init", "--update")
 
 
+@pytest.mark.long
 def test_serial_numbers_arrive_from_results_keyed_by_host(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sandbox = trial.serve_kinds(kind("Device", attribute("serial_number", optional=True)))

@@ -59,6 +59,7 @@ def test_placeholders_and_spaces_change_nothing(trial: Trial, sandbox: RunningSa
     assert read_column(sandbox, "mtu") == [1500] * 6
 
 
+@pytest.mark.long
 def test_damaged_column_is_held_until_all_of_it_is_repaired(trial: Trial, sandbox: RunningSandbox) -> None:
     add_devices(sandbox)
     init(trial, "devices.csv", format_csv(SERIALS))
@@ -131,6 +132,7 @@ def test_error_cell_of_a_parent_gets_no_default(trial: Trial, sandbox: RunningSa
     assert trial.list_creates("AcmeDevice") == {"sw1": {}, "sw2": {"serial": "spare"}}
 
 
+@pytest.mark.long
 def test_spaces_that_appear_later_make_no_second_object(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     trial.serve_schema(load_library())

@@ -463,6 +463,7 @@ def test_long_name_of_a_custom_field_is_shortened_for_infrahub(trial: Trial) -> 
     assert (len(f"{field}_from_resource_pool"), value) == (64, "x")  # As an object template would name it.
 
 
+@pytest.mark.long
 def test_custom_field_with_predefined_choices_takes_values_that_are_not_in_use_yet(trial: Trial) -> None:
     definition = row("extras.custom-fields", 1, "airport", type=choice("select"), object_types=["dcim.site"])
     choice_set = {"id": 1, "base_choices": choice("IATA"), "extra_choices": [["none", "None"]]}

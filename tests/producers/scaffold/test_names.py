@@ -95,6 +95,7 @@ def test_name_that_the_ledger_knows_is_refused_unless_it_is_given(trial: Trial, 
     init(trial, "b/labels", "name\nb\n", "--name", "labels")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_name_is_not_guessed_while_the_ledger_is_unreachable(trial: Trial) -> None:
     trial.environment["APPLY_LEDGER_DSN"] = "postgresql://nobody@127.0.0.1:1/ledger"

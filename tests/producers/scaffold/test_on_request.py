@@ -86,6 +86,7 @@ def test_request_must_name_an_offered_table(trial: Trial) -> None:
     assert "--pair tenancy.contacts=KIND" in run(trial, "init", "--add", "tenancy.contacts=name", code=64)
 
 
+@pytest.mark.long
 def test_earlier_mapping_keeps_its_entries_and_doctor_notes_them(trial: Trial) -> None:
     serve(trial)
     trial.run("init", "--add", BACKUPS, "--pair", "tenancy.contacts=new")

@@ -108,6 +108,7 @@ def test_sheet_with_all_devices_of_a_pilot_only_updates_until_it_may_create(tria
     assert trial.list_creates("AcmeDevice").keys() == {f"SW{number}" for number in range(6, 46)}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("file_name", "content"),
     [
@@ -262,6 +263,7 @@ def test_report_has_a_line_for_each_column_and_then_the_problems_and_the_next_st
     assert output.endswith("next: apply-ledger sync devices --continue-on-error\n")
 
 
+@pytest.mark.long
 def test_sandbox_takes_an_extension_by_the_printed_command_and_keeps_its_data(trial: Trial) -> None:
     sandbox = serve_devices(trial, "sw0")
     sandbox.app.more_info = {"sandbox": True}

@@ -87,6 +87,7 @@ def read_group_ids(sandbox: RunningSandbox) -> dict[str, str]:
     return {node.read("name"): node.id for node in nodes if node.read("name") in names}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", SOURCES)
 def test_new_role_and_custom_choice_arrive_without_a_schema_change(trial: Trial, source: str) -> None:
     rows = serve(trial, source)
@@ -128,6 +129,7 @@ def test_new_role_is_a_problem_if_the_dropdown_cannot_be_empty(trial: Trial, set
     assert "add the choice" in " ".join(trial.run(*SYNC, code=3).split())
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", SOURCES)
 def test_placeholder_group_is_renamed_with_its_site(trial: Trial, source: str) -> None:
     rows = serve(trial, source)

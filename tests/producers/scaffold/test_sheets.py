@@ -167,6 +167,7 @@ def test_new_type_waits_for_its_manufacturer_and_then_keeps_it(trial: Trial, cli
     assert not trial.plan()
 
 
+@pytest.mark.long
 def test_device_keeps_its_type_while_its_new_model_has_no_vendor(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
@@ -194,6 +195,7 @@ def test_device_keeps_its_type_while_its_new_model_has_no_vendor(trial: Trial, c
     assert re.findall(r"'(X\d)' → AcmeDeviceType 'Y1'", trial.run(*SYNC)) == ["X1", "X2"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("key", ["name__value", "shortname__value"])
 def test_peer_of_another_source_is_used_and_keeps_its_values(trial: Trial, cli_database: Path, key: str) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)

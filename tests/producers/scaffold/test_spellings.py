@@ -184,6 +184,7 @@ def test_update_keeps_the_spellings_of_the_file(trial: Trial) -> None:
     assert list_planned(trial) == before
 
 
+@pytest.mark.long
 def test_new_files_keep_the_spellings_that_infrahub_has(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     copy_former_files(trial)

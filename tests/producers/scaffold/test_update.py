@@ -95,6 +95,7 @@ def test_update_reads_files_that_were_saved_again_on_windows(trial: Trial) -> No
     assert b"{name: owner, mapping: custom_fields.owner}\r\n" in (trial.folder / "config.yml").read_bytes()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_loaded", [True, False], ids=["loaded", "not loaded"])
 def test_update_adds_what_is_new_once_and_keeps_edits(trial: Trial, is_loaded: bool) -> None:
     rows = start(trial)
@@ -122,6 +123,7 @@ def test_update_adds_what_is_new_once_and_keeps_edits(trial: Trial, is_loaded: b
     assert (devices["sw1"]["owner"], devices["sw1"]["tenant"]) == ("x", "Retail")
 
 
+@pytest.mark.long
 def test_removed_entry_and_field_stay_away_and_nothing_new_refers_to_them(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     rows = start(trial)
@@ -205,6 +207,7 @@ def test_extension_that_is_not_loaded_is_one_error(trial: Trial, cli_database: P
     assert "error: Infrahub lacks a part of the schema extension." in output
 
 
+@pytest.mark.long
 def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     update = "`apply-ledger init --update --config-file config.yml`"
@@ -233,6 +236,7 @@ def test_plan_names_each_next_step(trial: Trial, cli_database: Path) -> None:
     assert "init --update" not in plan(0)
 
 
+@pytest.mark.long
 def test_rest_of_a_sheet_syncs_until_the_extension_is_loaded(
     trial: Trial, cli_database: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

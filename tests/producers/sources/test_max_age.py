@@ -32,6 +32,7 @@ async def test_old_file_is_a_problem_and_is_still_synced(sheets: Sheets) -> None
     assert "eth0" in sheets.names
 
 
+@pytest.mark.long
 async def test_problem_follows_the_time_of_a_file_whose_bytes_stay_the_same(sheets: Sheets) -> None:
     sheets.settings["max_age"] = "2d"
     config_file = sheets.write()
@@ -58,6 +59,7 @@ async def test_plan_does_not_call_the_changes_of_an_old_file_skipped(sheets: She
     assert "Problems (1). Any change that they block is skipped" in output
 
 
+@pytest.mark.long
 async def test_new_max_age_is_no_new_address(sheets: Sheets) -> None:
     await sheets.sync()
     sheets.settings["max_age"] = "2d"

@@ -24,6 +24,7 @@ OTHER_POINTS = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("point", [point for point in Failpoint if point not in OTHER_POINTS])
 async def test_kill_leaves_one_branch_and_one_proposal(

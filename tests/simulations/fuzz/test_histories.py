@@ -30,7 +30,7 @@ def campaign(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Campaign]:
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("seed", [4, 9401], ids="fuzz seed {}".format)
+@pytest.mark.parametrize("seed", [4, pytest.param(9401, marks=pytest.mark.long)], ids="fuzz seed {}".format)
 async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     campaign: Campaign, seed: int, record_property: Callable[[str, object], None]
 ) -> None:
@@ -52,6 +52,7 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     assert bool(result.situations["asked about serial numbers"]) == (LIMIT_SERIALS in steps)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_random_removals_neither_hide_behind_a_kept_object_nor_delete_it_unasked(campaign: Campaign) -> None:
     first_three_sites = [step for step in invent_steps(3) if step.site in (None, 0, 1, 2)]
@@ -63,6 +64,7 @@ async def test_random_removals_neither_hide_behind_a_kept_object_nor_delete_it_u
     assert result.allowances[Allowance.ASKED_AGAIN]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campaign: Campaign) -> None:
     steps = parse_steps("delete 100 10; pass east; reject; delete 200 7; pass east; approve")
@@ -72,6 +74,7 @@ async def test_history_fails_if_an_approval_also_deletes_a_rejected_switch(campa
     assert [failure.check for failure in result.failures] == ["a rejected delete is not made"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_history_fails_if_each_source_has_an_allowance_of_its_own(campaign: Campaign) -> None:
     steps = parse_steps("limit_serials; set_serial 100 10; set_serial 110 50; pass east; pass west")
@@ -83,6 +86,7 @@ async def test_history_fails_if_each_source_has_an_allowance_of_its_own(campaign
     assert [failure.check for failure in result.failures] == ["no hour has more unapproved changes than the limit"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_kept_switch_with_its_cables_is_in_sync(campaign: Campaign) -> None:
     result = await campaign.run(parse_steps("more_sites 2000; delete 100 10; pass east; reject; pass east"))
@@ -90,6 +94,7 @@ async def test_kept_switch_with_its_cables_is_in_sync(campaign: Campaign) -> Non
     assert result.allowances[Allowance.KEPT_OBJECT]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_switch_takes_a_name_that_another_source_gave_up_and_is_cabled_in_the_same_pass(
     campaign: Campaign,
@@ -98,6 +103,7 @@ async def test_switch_takes_a_name_that_another_source_gave_up_and_is_cabled_in_
     assert result.failures == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_port_is_patched_twice_while_its_update_waits_for_the_delete_of_a_vlan(campaign: Campaign) -> None:
     steps = "exempt_cables; delete 100 91; recable 110 82 13; pass east; recable 210 110 23; pass east"
@@ -106,6 +112,7 @@ async def test_port_is_patched_twice_while_its_update_waits_for_the_delete_of_a_
     assert result.allowances[Allowance.EXEMPT_CABLE] == 2
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_approval_does_not_claim_a_cable_that_was_deleted_while_it_waited(campaign: Campaign) -> None:
     result = await campaign.run(parse_steps("exempt_cables; delete 100 91; pass east; delete 200 81; pass east"))
@@ -113,6 +120,7 @@ async def test_approval_does_not_claim_a_cable_that_was_deleted_while_it_waited(
     assert result.allowances[Allowance.EXEMPT_CABLE] == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_exempt_cables_wait_if_somebody_typed_into_them_or_their_export_is_cut_off(campaign: Campaign) -> None:
     typed = "exempt_cables; hand_annotate 100 84; delete 110 84; pass west"
@@ -122,6 +130,7 @@ async def test_exempt_cables_wait_if_somebody_typed_into_them_or_their_export_is
     assert not result.allowances[Allowance.EXEMPT_CABLE]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_port_is_edited_while_the_delete_of_its_cable_waits_and_after_that_is_kept(campaign: Campaign) -> None:
     steps = "retire 100 10; pass east; set_mtu 200 22; pass east; reject; set_mtu 300 22; pass east"
@@ -129,12 +138,14 @@ async def test_port_is_edited_while_the_delete_of_its_cable_waits_and_after_that
     assert result.failures == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_cable_that_was_moved_by_hand_does_not_get_a_third_end(campaign: Campaign) -> None:
     result = await campaign.run(parse_steps("hand_replug 100 83 31 33; pass east; approve"))
     assert result.failures == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_drift_lists_an_added_tag_after_a_write_has_removed_the_last_tag_of_the_source(
     campaign: Campaign,
@@ -144,6 +155,7 @@ async def test_drift_lists_an_added_tag_after_a_write_has_removed_the_last_tag_o
     assert result.situations["kept value"] == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("answers", ["approve_oldest; reject", "approve_newest; reject", "reject_oldest; approve"])
 async def test_edit_and_unrelated_delete_are_answered_in_either_order(campaign: Campaign, answers: str) -> None:
@@ -152,6 +164,7 @@ async def test_edit_and_unrelated_delete_are_answered_in_either_order(campaign: 
     assert result.situations["several requests from one pass"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_delete_shares_its_request_only_with_the_overwrite_that_it_needs(
     campaign: Campaign,
@@ -162,6 +175,7 @@ async def test_delete_shares_its_request_only_with_the_overwrite_that_it_needs(
     assert result.situations["several requests from one pass"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_history_fails_if_an_approval_also_answers_the_other_request(campaign: Campaign) -> None:
     approve = Application.approve
@@ -177,6 +191,7 @@ async def test_history_fails_if_an_approval_also_answers_the_other_request(campa
     assert result.failures[0].check == "an approval answers only its own request"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_kept_edits_outlast_the_renames_of_their_objects_parents_and_peers(campaign: Campaign) -> None:
     edits = "hand_set_mtu 100 13; hand_set_untagged_vlan 110 22 91; hand_replug 120 82 21 33"
@@ -186,6 +201,7 @@ async def test_kept_edits_outlast_the_renames_of_their_objects_parents_and_peers
     assert result.situations["kept edit after a rename"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_exempt_cables_exceed_max_deletes_together_although_one_waits_with_an_edit(campaign: Campaign) -> None:
     deletes = "hand_set_mtu 100 11; hand_annotate 110 81; recable 120 81 13; delete 1100 1081; delete 2100 2081"

@@ -56,7 +56,13 @@ async def _check_history(folder: Path, variant: Variant, history: str) -> None:
 
 
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("variant", VARIANTS.values(), ids=VARIANTS)
+@pytest.mark.parametrize(
+    "variant",
+    [
+        pytest.param(variant, id=name, marks=() if variant is RECOMMENDED else pytest.mark.long)
+        for name, variant in VARIANTS.items()
+    ],
+)
 async def test_every_decision_about_every_removal_keeps_exactly_what_the_person_chose(
     tmp_path: Path, variant: Variant
 ) -> None:
@@ -77,6 +83,7 @@ async def test_no_step_after_a_decision_loses_a_kept_object_or_leads_to_a_dead_e
     assert result.steps.keys() >= {"restore", "repatch", "label", "edit", "lift"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("variant", "history"),
     [
@@ -96,6 +103,7 @@ async def test_change_beside_an_object_that_stays_gets_the_decision_that_it_need
     await _check_history(tmp_path, variant, history)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "history",
     [
@@ -117,6 +125,7 @@ async def test_longer_history_keeps_its_objects_and_comes_back_in_sync(tmp_path:
     await _check_history(tmp_path, RECOMMENDED, history)
 
 
+@pytest.mark.long
 async def test_history_fails_with_its_command_if_a_rejection_keeps_more_than_it_names(tmp_path: Path) -> None:
     reject = Application.reject
 

@@ -44,7 +44,7 @@ SEEDS_VARIABLE = "MONTH_SEEDS"
 
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("seed", list_seeds(SEEDS_VARIABLE, "1"))
-@pytest.mark.parametrize("deliver", ["direct", "proposed_change"])
+@pytest.mark.parametrize("deliver", ["direct", pytest.param("proposed_change", marks=pytest.mark.long)])
 @pytest.mark.slow
 async def test_month_harms_no_object_and_ends_equal_to_the_model(
     deliver: str,
