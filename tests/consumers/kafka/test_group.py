@@ -36,6 +36,7 @@ async def test_group_is_claimed_before_its_first_commit(topic: Topic, intake: In
     assert await check_group(topic.settings, await ledger.read_id()) is None
 
 
+@pytest.mark.long
 @pytest.mark.broker
 @pytest.mark.rules("G10")
 async def test_intake_takes_nothing_from_the_group_of_another_ledger(

@@ -139,6 +139,7 @@ async def test_documented_permissions_suffice_to_create_check_and_use_the_topics
     assert "'ledger-events' does not exist, or this account has no permission" in hidden["message"]
 
 
+@pytest.mark.long
 @pytest.mark.broker
 @pytest.mark.rules("G12")
 async def test_wrong_password_is_reported_but_not_shown(secured: KafkaSettings) -> None:

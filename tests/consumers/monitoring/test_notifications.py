@@ -117,6 +117,7 @@ async def test_backlog_leaves_out_superseded_request(app: Application, context: 
     ]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_old_and_repeated_run_failures_are_not_reported(
     app: Application, context: Context, webhook: Webhook

@@ -439,6 +439,7 @@ async def test_approved_run_replaces_an_outdated_proposal_although_other_changes
     assert result.held_run is not None
 
 
+@pytest.mark.long
 async def test_result_has_both_the_safe_run_and_the_resumed_one(site: Installation) -> None:
     approved = await defer_deletes(site)
     merge(site)
@@ -471,6 +472,7 @@ async def test_second_question_says_that_held_changes_will_be_proposed(site: Ins
     assert "Propose these waiting changes" in result.stderr
 
 
+@pytest.mark.long
 async def test_pass_plans_again_if_the_approved_run_cannot_be_proposed(site: Installation) -> None:
     await defer_deletes(site)
     merge(site)
@@ -827,6 +829,7 @@ async def test_write_stays_failed_while_its_retry_waits_behind_a_proposal(site: 
         assert (result.exit_code, list_states(site)) == (ExitCode.STOPPED_MAYBE_WRITTEN, ["open"])
 
 
+@pytest.mark.long
 async def test_metrics_count_the_writes_of_proposals_for_the_default_branch(
     site: Installation, private_dsns: dict[str, str]
 ) -> None:

@@ -89,6 +89,7 @@ async def test_denied_write_is_missing_although_a_later_run_is_applied(site: Ins
     assert [(write.action, write.name) for write in run.missing_writes.examples] == [("update", "a")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("description", ["new", "old"], ids=["applied", "dropped"])
 async def test_nothing_is_missing_once_the_sync_has_succeeded(
     site: Installation, operator: Visitor, description: str
@@ -145,6 +146,7 @@ async def test_failed_verification_stays_until_a_full_check_passes(
 # Counts
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("shift", ["0 days", "-30 days -1 minute", "-29 days -23 hours", "40 days"])
 async def test_tiles_and_table_have_the_totals_of_the_documented_sql(
     site: Installation, operator: Visitor, private_dsns: dict[str, str], shift: str

@@ -129,6 +129,7 @@ async def test_schedule_makes_the_deletes_of_a_manual_sync_wait(site: Installati
     assert policy.get_approval_policy("another source") == "never"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_changed_source_holds_only_deletes_and_no_command_gets_around_the_approval(site: Installation) -> None:
     await site.sync()

@@ -249,6 +249,7 @@ async def apply_with_predecessor(site: Installation, name: str, predecessor: Run
     return await site.app.apply(plan.run, expected_checksum=plan.plan_checksum)
 
 
+@pytest.mark.long
 async def test_plan_inherits_no_people_from_a_run_that_was_never_a_request(site: Installation, run_of_bob: Run) -> None:
     run = await apply_with_predecessor(site, run_of_bob.source, run_of_bob)
 

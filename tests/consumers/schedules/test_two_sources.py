@@ -51,6 +51,7 @@ async def shared_tags(site: Installation) -> None:
     await sync_assets(site)
 
 
+@pytest.mark.long
 async def test_overwriting_an_edit_ends_the_same_question_of_a_scheduled_sync(site: Installation) -> None:
     site.edit("a", "mine")
     await site.sync()

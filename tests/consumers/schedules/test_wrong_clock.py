@@ -30,6 +30,7 @@ async def test_pass_that_fails_after_a_success_is_failing(
     assert status.state == "failing"
 
 
+@pytest.mark.long
 @each_error
 async def test_run_that_fails_after_an_idle_pass_is_failing(
     site: Installation, private_dsns: dict[str, str], earlier_error: int, later_error: int

@@ -220,6 +220,7 @@ async def test_delivery_waits_for_a_merge_in_progress(lab: DeliveryLab) -> None:
 # The end of a proposal
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_closing_by_a_person_is_a_rejection_that_can_be_lifted(lab: DeliveryLab) -> None:
     run_id = (await lab.propose(hosts(a="1"))).run_id

@@ -109,6 +109,7 @@ def revert(cli: CommandLine, run_id: str) -> None:
     cli.expect(0, "apply", *reviewed(planned), "--allow-deletes")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.usefixtures("creating_run")
 def test_prune_takes_derived_objects_along_and_its_revert_leaves_them_out(cli: CommandLine) -> None:
@@ -125,6 +126,7 @@ def test_prune_takes_derived_objects_along_and_its_revert_leaves_them_out(cli: C
     cli.expect(0, "verify", "--url", cli.sandbox.url, "--branch", cli.branch)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_revert_of_a_create_takes_derived_objects_along(cli: CommandLine, creating_run: str) -> None:
     revert(cli, creating_run)

@@ -440,6 +440,7 @@ def test_command_under_nohup_ignores_a_hangup(cli: CommandLine) -> None:
     assert (process.returncode, cli.mutations()) == (0, 10)
 
 
+@pytest.mark.long
 @pytest.mark.rules("G4", "P143")
 @pytest.mark.parametrize(
     ("number", "state"), [(signal.SIGINT, "stopped"), (signal.SIGTERM, "open"), (signal.SIGHUP, "open")]

@@ -158,6 +158,7 @@ async def test_scheduled_pass_waits_for_the_end_of_a_freeze_and_does_not_fail(si
     assert await ledger.schedules.claim_pass(NAME, "a", 60, future)
 
 
+@pytest.mark.long
 async def test_approval_is_refused_during_a_freeze_so_a_returned_object_keeps_its_node(site: Installation) -> None:
     run = await hold_deletes(site)
     node_id = site.find("d")

@@ -18,6 +18,7 @@ def sync_as(cli: CommandLine, source: str, description: str, *options: str, on_d
     return cli.expect(0, *SYNC, *options)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_conflict_is_listed_until_the_sources_agree(cli: CommandLine) -> None:
     sync_as(cli, "first", "warm")

@@ -285,6 +285,7 @@ async def test_stale_form_records_nothing_and_shows_the_new_value(site: Installa
     assert [item.name for item in await site.app.conflicts()] == ["b"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_written", [False, True])
 async def test_stale_form_does_not_replace_the_decision_of_a_colleague(
     site: Installation, server: Served, is_written: bool

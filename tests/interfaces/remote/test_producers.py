@@ -128,6 +128,7 @@ def test_producer_learns_what_has_used_an_allowance_and_holds_only_the_excess(cl
     assert {tag.values["name"]: tag.values["description"] for tag in tags} == {"a": "down", "b": "up", "c": "down"}
 
 
+@pytest.mark.long
 def test_entry_does_not_prune_by_a_rule_that_only_the_producer_has(remote: CommandLine) -> None:
     table = ("[[sync]]", 'config_file = "config.yml"', 'schedule = "@daily"', "prune = true")
     remote.declare("require_approval = { deletes = true }", *table)
@@ -353,6 +354,7 @@ def test_plan_of_another_ledger_is_refused(producer: CommandLine, monkeypatch: p
 # Only the remote backend
 
 
+@pytest.mark.long
 def test_service_has_the_same_run_and_the_status_of_the_pass(remote: CommandLine, service: Service) -> None:
     remote.source(*make_tags("a"), {"name": None}, name="faulty")
     run = remote.sync("--continue-on-error", "--actor", "somebody else")["run"]

@@ -271,6 +271,7 @@ async def test_upload_stays_for_as_long_as_its_run_may_be_applied(
     assert await uploader.list_kept(days_later=31) == [queued]
 
 
+@pytest.mark.long
 async def test_scheduled_plan_is_applied_without_its_directory(uploader: Uploader) -> None:
     installation = uploader.site
     await installation.sync()

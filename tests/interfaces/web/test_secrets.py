@@ -208,6 +208,7 @@ async def test_no_event_quotes_a_value(trouble: Trouble) -> None:
     assert any(b"note of LabHost 'sw2'" in event.body for event in log)
 
 
+@pytest.mark.long
 async def test_texts_are_still_shown(trouble: Trouble) -> None:
     runs = f"{BASE}/bindings/1/runs"
     async with trouble.server.client(Role.READER) as reader, trouble.server.client(Role.AUDITOR) as auditor:

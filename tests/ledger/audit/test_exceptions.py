@@ -154,6 +154,7 @@ async def test_only_deletes_of_a_kind_that_was_exempt_at_the_time_are_no_excepti
     assert "none was requested, although it deletes 1 object" in problem.message
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_on_branch", [False, pytest.param(True, marks=pytest.mark.slow)])
 async def test_report_has_the_write_that_infrahub_refused(lab: DeliveryLab, staging: Lab, is_on_branch: bool) -> None:
     target = staging if is_on_branch else lab

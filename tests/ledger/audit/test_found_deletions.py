@@ -110,6 +110,7 @@ async def test_object_of_a_kind_that_left_the_mapping_is_not_deleted(lab: Lab) -
     assert await list_gone(lab) == []
 
 
+@pytest.mark.long
 async def test_deletion_that_a_person_keeps_is_found(net: Network) -> None:
     net.config["on_drift"] = "hold"
     node_id = net.find("sw3")

@@ -509,6 +509,7 @@ def test_authors_stay_with_a_waiting_change_and_reach_the_report(cli: CommandLin
     assert "did you mean bob?" in cli.run("history", *branch, "--actor", "bobb").stderr
 
 
+@pytest.mark.long
 def test_replaced_request_drops_an_author_whose_edit_was_taken_back(cli: CommandLine) -> None:
     with serve_sites(cli.folder) as server:
         cli.sync()
@@ -524,6 +525,7 @@ def test_replaced_request_drops_an_author_whose_edit_was_taken_back(cli: Command
     assert ("CHG-77" in review, "CHG-78" in review) == (False, True)
 
 
+@pytest.mark.long
 def test_revert_has_no_authors_and_hides_none(cli: CommandLine) -> None:
     with serve_sites(cli.folder) as server:
         cli.sync()
@@ -549,6 +551,7 @@ def list_marks(cli: CommandLine, name: str) -> list[bool]:
     return [item["is_mapping_changed"] for item in reversed(history["entries"])]
 
 
+@pytest.mark.long
 def test_only_the_run_with_a_changed_mapping_is_marked(cli: CommandLine) -> None:
     cli.source(*make_tags("a"))
     cli.sync()

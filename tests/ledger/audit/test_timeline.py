@@ -311,6 +311,7 @@ async def test_rejected_grace_period_keeps_the_object(net: Network) -> None:
     assert sorted(rows) == [Row("kept", "sw5"), Row("kept", "sw5:1")]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cli", [[attribute("snmp_password")]], indirect=True)
 async def test_kept_edit_shows_no_secret(net: Network, private_dsns: dict[str, str]) -> None:
     net.config["on_drift"] = "hold"

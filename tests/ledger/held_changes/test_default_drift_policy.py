@@ -156,6 +156,7 @@ async def test_link_that_is_blank_on_both_mapped_ends_stays_without_a_question(n
 # Adoption
 
 
+@pytest.mark.long
 async def test_first_sync_asks_about_values_and_erases_nothing(unsynced: Network) -> None:
     net = unsynced
     edit(net, "sw2", tags=[create(net, "LabTag", "on-loan")])
@@ -226,6 +227,7 @@ async def test_later_sync_asks_before_it_moves_a_link_of_an_object_made_by_hand(
     assert list_causes(await net.sync()) == ["manual_edit"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("note", "causes"), [(None, []), ("theirs", ["manual_edit", "reverted_change"])], ids=["blank", "value"]
 )
@@ -322,6 +324,7 @@ async def test_proposal_that_was_answered_in_advance_is_closed_by_a_later_edit(u
     assert net.read()["sw1"]["note"] == "mine again"
 
 
+@pytest.mark.long
 async def test_answer_in_advance_lasts_until_the_merge_of_its_proposal(unsynced: Network) -> None:
     net, proposals = unsynced, unsynced.cli.sandbox.store.proposed_changes
     assert answer(net, "", "--yes", "--propose", "--overwrite-edits") == ExitCode.DONE

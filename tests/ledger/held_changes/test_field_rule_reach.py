@@ -93,6 +93,7 @@ async def test_one_write_to_the_far_end_counts_each_peer_that_it_changes(site: I
     assert list_bundled(site) == "abcde"
 
 
+@pytest.mark.long
 async def test_both_ends_of_a_link_share_one_allowance(site: Installation) -> None:
     allow_two(site, "LabPort.bundle")
     assert sync_members(site, "abcde") == DONE

@@ -34,6 +34,7 @@ async def test_edit_that_was_undone_does_not_hold_up_other_changes(team: Approva
     assert await list_questions(team) == {"h": True}
 
 
+@pytest.mark.long
 async def test_change_within_its_own_allowance_does_not_wait_for_another_rule(team: ApprovalTeam) -> None:
     rules = '{ fields = { "LabTag.serial" = { more_than = 2 }, "LabTag.description" = { more_than = 1 } } }'
     await start(team, rules=rules)

@@ -186,6 +186,7 @@ async def test_writer_counts_saved_plans_and_reverts(team: ApprovalTeam) -> None
     assert (await team.site.app.apply(revert.run, expected_checksum=revert.plan_checksum)).state == "waiting"
 
 
+@pytest.mark.long
 async def test_open_proposal_uses_the_allowance_and_stays_open(team: ApprovalTeam) -> None:
     await start(team)
     team.policy = Policy(deliver="proposed_change")

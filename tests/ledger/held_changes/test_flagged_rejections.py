@@ -174,6 +174,7 @@ async def test_rejected_mass_delete_is_a_keep_in_the_history(net: Network, only:
     assert kept_objects == (3 if only else 7)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), ("sw5",)], ids=["whole request", "by name"])
 async def test_port_of_a_rejected_release_stays_when_only_its_switch_returns(
     net: Network, only: tuple[str, ...]

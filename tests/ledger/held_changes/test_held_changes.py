@@ -283,6 +283,7 @@ async def test_guards_ignore_what_was_applied_to_another_destination(
 # Earlier decisions
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_updates_flow_while_a_delete_waits_and_after_it_is_rejected(site: Installation) -> None:
     await site.sync()
@@ -320,6 +321,7 @@ async def test_bad_row_that_takes_the_name_of_a_kept_object_ends_no_rejection(si
     assert ((await site.sync()).state, await list_rejected(site)) == ("problems", ["c"])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_hold_survives_a_failed_run_that_withdraws_what_it_needed(site: Installation) -> None:
     for names in ("abcde", "abced"):
@@ -342,6 +344,7 @@ async def reject_swapped_ids_while_a_write_fails(site: Installation) -> None:
     write_tracked(site, *make_tags("b", "poison"), *make_tags("a"))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_reassigned_id_is_not_trusted_until_it_is_replaced(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_fails(site)
@@ -401,6 +404,7 @@ async def reject_exchanged_ids(site: Installation) -> None:
     await decide(site, approve=False)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("names", ["cab", "abc", "zac", "zab"], ids=["with another", "together", "new", "chain"])
 async def test_rows_that_are_renamed_before_their_new_ids_are_recorded_keep_their_nodes(
@@ -417,6 +421,7 @@ async def test_rows_that_are_renamed_before_their_new_ids_are_recorded_keep_thei
     assert ((await site.sync()).state, await list_rejected(site)) == ("in_sync", [])
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("names", ["cab", "abc"])
 async def test_ids_that_are_reassigned_twice_before_they_are_recorded_can_be_rejected_twice(
@@ -482,6 +487,7 @@ async def test_row_whose_write_is_held_gets_its_new_id(site: Installation) -> No
     assert await describe_waiting(site) == dict.fromkeys("bc", "reassigned_ids")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_held_write_can_be_approved_after_its_row_got_a_new_id(site: Installation) -> None:
     await reject_swapped_ids_while_a_write_is_held(site)
@@ -490,6 +496,7 @@ async def test_held_write_can_be_approved_after_its_row_got_a_new_id(site: Insta
     assert (await site.sync()).state == "in_sync"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_rejection_ends_only_when_a_pass_sees_the_row_again(site: Installation) -> None:
     await site.sync()

@@ -80,6 +80,7 @@ async def test_concurrent_checks_take_turns(server: Served, net: Network, monkey
     assert steps == ["start", "end"] * 3
 
 
+@pytest.mark.long
 async def test_each_output_has_the_source_value_and_the_decision(net: Network, server: Served) -> None:
     run_id = await keep_note(net)
     rejection = (await net.app.get_run(run_id)).approval.rejection
@@ -102,6 +103,7 @@ async def test_each_output_has_the_source_value_and_the_decision(net: Network, s
     )
 
 
+@pytest.mark.long
 async def test_edit_leaves_the_list_once_it_is_entered_in_the_source(net: Network, server: Served) -> None:
     await keep_note(net)
     net.rows["sw1"]["note"] = "by-hand"

@@ -31,6 +31,7 @@ async def require_left_alone(net: Network) -> None:
     assert [(item.name, item.field) for item in await check_drift(net.context) if not item.kept_by] == []
 
 
+@pytest.mark.long
 async def test_kept_edit_needs_no_attention(net: Network) -> None:
     net.rows["sw1"]["note"] = "theirs"
     edit(net, "sw1", note="mine")
@@ -98,6 +99,7 @@ async def test_blame_shows_kept_edits_and_deletions_without_reading_their_whole_
         assert any(item.kept_edit for item in blame.fields) == is_kept
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", ["hold", "keep"])
 @pytest.mark.parametrize("cause", ["source", "person", "lift"])
 async def test_another_value_or_a_lift_asks_again(net: Network, cause: str, policy: str) -> None:
@@ -120,6 +122,7 @@ async def test_another_value_or_a_lift_asks_again(net: Network, cause: str, poli
     assert net.read()["sw1"]["note"] == net.rows["sw1"]["note"]
 
 
+@pytest.mark.long
 async def test_changes_that_waited_with_kept_names_and_links_are_applied(net: Network) -> None:
     edit(net, "sw1", name="mine", tags=[])
     edit(net, "ip", port=net.find("sw3:1"))
@@ -189,6 +192,7 @@ async def test_deleted_device_stays_deleted_while_its_cable_keeps_syncing(net: N
     assert net.read() == before
 
 
+@pytest.mark.long
 async def test_edit_can_be_kept_while_a_delete_of_the_same_request_is_approved(net: Network) -> None:
     net.rows["sw3"]["note"] = "theirs"
     edit(net, "sw3", note="mine")

@@ -53,6 +53,7 @@ async def approve(net: Network, token: SecretStr, run_id: str) -> set[str]:
     return before.keys() - net.read().keys()
 
 
+@pytest.mark.long
 async def test_kept_object_is_in_sync_until_the_rejection_is_lifted(net: Network, token: SecretStr) -> None:
     run_id = await drop_and_reject(net, token, "spare")
     assert await read_state(net) == ("in_sync", 1)
@@ -98,6 +99,7 @@ async def test_doubted_deletes_are_kept_and_need_attention(
     assert await read_state(net) == ("rejected", len(names) + names.count("sw5"))
 
 
+@pytest.mark.long
 async def test_cable_end_that_a_kept_switch_keeps_out_is_rejected(net: Network, token: SecretStr) -> None:
     net.delete("sw2", hold=False)
     await drop_and_reject(net, token, "sw1")
@@ -207,6 +209,7 @@ async def test_site_of_a_kept_rack_is_asked_about_after_its_grace_period_too(net
     assert await read_state(net) == ("in_sync", 3)
 
 
+@pytest.mark.long
 async def test_object_that_was_kept_with_a_named_switch_is_asked_about_after_it_has_returned(
     net: Network, token: SecretStr
 ) -> None:
@@ -232,6 +235,7 @@ async def test_switch_that_returns_without_its_address_is_no_longer_protected(ne
     assert "ip" not in net.read()
 
 
+@pytest.mark.long
 async def test_removal_that_needs_a_rejected_mass_delete_asks_an_approver(net: Network, token: SecretStr) -> None:
     await drop_and_reject(net, token, "spare")
     await drop_and_reject(net, token, "sw3", "sw4", "sw5")
@@ -246,6 +250,7 @@ async def test_removal_that_needs_a_rejected_mass_delete_asks_an_approver(net: N
     assert "mass_delete" in approval.causes
 
 
+@pytest.mark.long
 async def test_rejected_mass_delete_of_a_kept_cable_ends_when_the_export_is_repaired(
     net: Network, token: SecretStr
 ) -> None:
@@ -291,6 +296,7 @@ async def test_writer_asks_an_approver_although_the_plan_ignores_a_kept_object(
 # Renames in the same request
 
 
+@pytest.mark.long
 async def test_keeping_an_object_leaves_a_swap_of_names_waiting(net: Network, token: SecretStr) -> None:
     net.rows["ip"]["name"], net.rows["ip2"]["name"] = "ip2", "ip"
     net.delete("sw5", hold=False)
@@ -330,6 +336,7 @@ async def test_keeping_the_neighbour_of_a_swapped_switch_leaves_the_swap_waiting
 # Writes that need a kept object
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("only", [(), (CABLE,)], ids=["whole request", "picked out"])
 @pytest.mark.parametrize("action", ["create", "update"])
 async def test_write_that_needs_the_place_of_a_kept_cable_is_asked_about_once(
@@ -353,6 +360,7 @@ async def test_write_that_needs_the_place_of_a_kept_cable_is_asked_about_once(
     assert await read_state(net) == ("in_sync", 3)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 async def test_switch_that_returns_with_another_cable_asks_about_the_kept_cable(net: Network, token: SecretStr) -> None:
     rows = net.rows
@@ -364,6 +372,7 @@ async def test_switch_that_returns_with_another_cable_asks_about_the_kept_cable(
     assert (net.read()["sw1:1"]["cable"], await read_state(net)) == (["repatched"], ("in_sync", 0))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cli", [[attribute("serial", unique=True)]], ids=["unique serial"], indirect=True)
 @pytest.mark.parametrize("heir", ["sw9", "sw4"], ids=["create", "update"])
 async def test_write_that_needs_the_serial_of_a_kept_switch_asks_about_only_that_switch(
@@ -388,6 +397,7 @@ async def test_write_that_needs_the_serial_of_a_kept_switch_asks_about_only_that
 # Objects that return
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 async def test_kept_switch_is_restored_step_by_step_without_a_delete(net: Network, token: SecretStr) -> None:
     rows = net.rows
@@ -404,6 +414,7 @@ async def test_kept_switch_is_restored_step_by_step_without_a_delete(net: Networ
         assert (await read_state(net), net.read()) == (("in_sync", still_kept), nodes)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 @pytest.mark.parametrize("has_relations", [True, False], ids=["current plan", "plan of 1.0.0rc2"])
 async def test_status_names_the_kept_parts_that_have_not_returned_with_their_switch(
@@ -430,6 +441,7 @@ async def test_status_names_the_kept_parts_that_have_not_returned_with_their_swi
     assert ("ip" in net.read(), await read_state(net)) == (True, ("in_sync", 2))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [ONLY_MORE_THAN], ids=["more_than"])
 async def test_port_that_does_not_return_with_its_switch_is_asked_about_although_no_rule_matches(
     net: Network, token: SecretStr
@@ -481,6 +493,7 @@ async def read_kept_in_history(net: Network, run_id: str) -> set[str]:
     return {name for name in CHAIN if net.find(name) in kept_ids}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 @pytest.mark.parametrize(
     ("named", "kept", "deleted"),
@@ -519,6 +532,7 @@ async def test_lift_does_not_list_an_object_that_a_later_rejection_keeps(net: Ne
     assert "LabDevice 'sw3'" not in freed
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [[*EXEMPT_PARTS, "max_deletes = 5"]], ids=["max_deletes"])
 async def test_rejection_by_name_above_max_deletes_keeps_one_switch_and_asks_again(
     net: Network, token: SecretStr
@@ -541,6 +555,7 @@ async def test_rejection_by_name_above_max_deletes_keeps_one_switch_and_asks_aga
     assert net.read() == nodes
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [ONLY_MORE_THAN], ids=["more_than"])
 async def test_undecided_delete_needs_an_approver_although_no_rule_matches_and_a_remainder_waits(
     net: Network, token: SecretStr
@@ -571,6 +586,7 @@ async def test_undecided_delete_needs_an_approver_although_no_rule_matches_and_a
     assert (approval and approval.state, await read_state(net)) == ("withdrawn", ("in_sync", 0))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 async def test_rejection_of_a_plan_without_relations_keeps_every_delete_that_left_the_request(
     net: Network, token: SecretStr, monkeypatch: pytest.MonkeyPatch
@@ -584,6 +600,7 @@ async def test_rejection_of_a_plan_without_relations_keeps_every_delete_that_lef
     assert await read_kept_in_history(net, run_id) == CHAIN
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 @pytest.mark.parametrize("forgery", ["no keys", "no relations", "all related"])
 async def test_forged_relations_free_no_object_of_a_rejected_request(
@@ -624,6 +641,7 @@ async def test_forged_relations_free_no_object_of_a_rejected_request(
 # What people see
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 async def test_reject_names_the_undecided_objects_and_a_lift_names_all_that_it_frees(
     net: Network, token: SecretStr

@@ -92,6 +92,7 @@ async def test_writer_asks_for_a_confirmation_although_the_plan_ignores_the_keep
     assert "sw3:1" not in net.read()
 
 
+@pytest.mark.long
 async def test_plan_that_claims_a_confirmation_cannot_override_the_keep_of_a_rule(
     net: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:

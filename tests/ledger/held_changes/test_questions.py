@@ -100,6 +100,7 @@ async def test_command_line_names_both_requests(team: ApprovalTeam) -> None:
     assert all(f"approve tags/{run}" in done.stderr for run in requests)
 
 
+@pytest.mark.long
 async def test_both_questions_are_proposed_one_after_the_other(team: ApprovalTeam) -> None:
     await team.start("abcd", DELETES)
     team.policy = Policy(deliver="proposed_change")
@@ -128,6 +129,7 @@ async def test_edit_that_a_delete_needs_shares_no_answer_with_an_unrelated_delet
     assert team.site.read()["a"] == "mine"
 
 
+@pytest.mark.long
 async def test_split_does_not_bring_deletes_under_max_deletes(team: ApprovalTeam) -> None:
     await team.sync("abcdefghij", a={"parent": "j"})
     team.site.cli.declare("max_deletes = 2")
@@ -141,6 +143,7 @@ async def test_split_does_not_bring_deletes_under_max_deletes(team: ApprovalTeam
     assert await list_questions(team) == {"hi": True}
 
 
+@pytest.mark.long
 async def test_reverted_change_shares_no_answer_with_an_unrelated_delete(team: ApprovalTeam) -> None:
     await team.start("abcd", DELETES)
     wrong = await team.sync("abcd", a=NEW)

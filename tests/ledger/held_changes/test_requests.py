@@ -23,6 +23,7 @@ __all__ = ["cli", "team"]
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.long
 async def test_small_edits_flow_past_a_bulk_change_and_later_ones_collect_in_one_request(team: ApprovalTeam) -> None:
     await team.start("abc")
     oldest = await team.request("abcxyz")
@@ -41,6 +42,7 @@ async def test_small_edits_flow_past_a_bulk_change_and_later_ones_collect_in_one
     assert all(report.is_intact for report in (await verify(team.site.context, log_only=True)).reports)
 
 
+@pytest.mark.long
 async def test_further_request_can_go_first_and_lacks_what_needs_the_oldest(team: ApprovalTeam) -> None:
     await team.start("a", '"always"')
     oldest = await team.request("ax")
@@ -81,6 +83,7 @@ async def test_change_that_waits_in_the_oldest_request_still_says_why_its_link_i
     assert "a link is not set" in reasons["a"]
 
 
+@pytest.mark.long
 async def test_postponed_changes_count_towards_a_later_bulk_change(team: ApprovalTeam) -> None:
     await team.start("a")
     oldest = await team.request("axyz")
@@ -134,6 +137,7 @@ async def test_row_id_that_is_reused_while_its_delete_is_postponed_is_held(team:
     assert "reassigned_ids" in {hold.cause for hold in held.holds}
 
 
+@pytest.mark.long
 async def test_row_id_that_is_reused_while_its_delete_waits_for_the_next_proposal_is_held(team: ApprovalTeam) -> None:
     team.settings = "track_renames: true\n"
     await team.sync("abc")
@@ -144,6 +148,7 @@ async def test_row_id_that_is_reused_while_its_delete_waits_for_the_next_proposa
     assert await team.list_requests() == {request: "x"}
 
 
+@pytest.mark.long
 async def test_row_id_that_is_reused_after_forbidden_deletes_were_refused_gets_a_new_node(team: ApprovalTeam) -> None:
     team.settings = "track_renames: true\n"
     await team.start("abcde", rules='"never"\nmax_deletes = 0')
@@ -191,6 +196,7 @@ async def test_row_id_that_was_missed_on_the_default_branch_is_doubted_on_anothe
     team.site.cli.expect(ExitCode.APPROVAL_MISSING, *SYNC, "--branch", "staging")
 
 
+@pytest.mark.long
 async def test_rename_is_not_held_once_the_missed_row_has_been_back(team: ApprovalTeam) -> None:
     team.settings = "track_renames: true\n"
     await team.start("abcde", e={"parent": "d"})
@@ -207,6 +213,7 @@ async def test_request_whose_deletes_are_withdrawn_says_why_it_still_waits(team:
     assert "from an earlier request" in hold.reason
 
 
+@pytest.mark.long
 async def test_guard_adds_up_a_loss_in_slices(team: ApprovalTeam) -> None:
     await team.start("abcdefgh", "{ more_than = 2 }")
     oldest = await team.request("abcde")
@@ -227,6 +234,7 @@ async def test_postponed_part_of_a_lost_column_is_held_after_the_rest_is_rejecte
     assert await team.list_requests() == {last: "a"}
 
 
+@pytest.mark.long
 async def test_both_requests_are_proposed_one_after_the_other(team: ApprovalTeam) -> None:
     await team.start("abc")
     team.policy = Policy(deliver="proposed_change")
@@ -267,6 +275,7 @@ async def test_document_that_grows_keeps_its_request(team: ApprovalTeam) -> None
     assert team.names == "c"
 
 
+@pytest.mark.long
 async def test_new_and_repeated_requests_for_deletes_need_no_full_read(team: ApprovalTeam) -> None:
     await team.start("abcde")
     results = [
@@ -308,6 +317,7 @@ async def test_superseded_run_names_its_current_successor(team: ApprovalTeam, pr
             assert f"/runs/{current}/review" in (await user.get(f"/bindings/1/runs/{first}{page}")).text
 
 
+@pytest.mark.long
 async def test_only_does_not_bring_the_rest_of_a_bulk_change_within_the_rule(team: ApprovalTeam) -> None:
     await team.start("abc")
     team.write("abcxyz")

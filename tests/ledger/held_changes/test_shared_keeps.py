@@ -59,6 +59,7 @@ async def require_no_question(sheets: Sheets, *names: str) -> None:
         assert (await get_sync(sheets.app._context, name)).state == "in_sync"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_asked", [False, True])
 @pytest.mark.parametrize("edit", ["value", "link", "deletion"])
 async def test_second_sync_does_not_ask_about_a_kept_edit(both: Sheets, edit: str, has_asked: bool) -> None:
@@ -70,6 +71,7 @@ async def test_second_sync_does_not_ask_about_a_kept_edit(both: Sheets, edit: st
     await require_no_question(both, "assets", "sheets")
 
 
+@pytest.mark.long
 async def test_new_sync_leaves_a_kept_deletion_alone(both: Sheets) -> None:
     delete(both, "eth1")
     await keep(both)
@@ -78,6 +80,7 @@ async def test_new_sync_leaves_a_kept_deletion_alone(both: Sheets) -> None:
     await require_no_question(both, "new")
 
 
+@pytest.mark.long
 async def test_name_of_an_object_that_every_source_has_dropped_can_be_used_again(both: Sheets) -> None:
     delete(both, "eth1")
     await keep(both)
@@ -106,6 +109,7 @@ async def test_keep_binds_a_sync_that_maps_the_other_end_of_the_link(sheets: She
     await require_no_question(sheets, "patches", "sheets")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("edit", ["value", "link", "deletion"])
 async def test_request_that_is_confirmed_after_the_keep_leaves_out_only_that_write(both: Sheets, edit: str) -> None:
     make_edit(both, edit)
@@ -124,6 +128,7 @@ async def test_request_that_is_confirmed_after_the_keep_leaves_out_only_that_wri
     assert all(report.is_intact for report in (await verify(both.app._context)).reports)
 
 
+@pytest.mark.long
 async def test_change_that_was_left_out_with_a_kept_edit_is_applied_under_its_ticket(both: Sheets) -> None:
     both.edit("sw4", serial="typed")
     first = await both.sync()
@@ -139,6 +144,7 @@ async def test_change_that_was_left_out_with_a_kept_edit_is_applied_under_its_ti
     assert follow_up.run.reason == f"from run {second}: CHG-2"
 
 
+@pytest.mark.long
 async def test_writer_spares_an_edit_that_was_kept_after_the_confirmation(both: Sheets) -> None:
     both.edit("sw4", serial="typed")
     first = await both.sync()
@@ -188,6 +194,7 @@ async def rename_in_source(sheets: Sheets, old: str, new: str) -> None:
     assert new in sheets.names
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("edit", ["value", "link", "deletion"])
 async def test_keep_survives_renames_of_the_switch(sheets: Sheets, edit: str) -> None:
     sheets.files["ports"] += "sw4,eth1,\n"
@@ -214,6 +221,7 @@ async def test_kept_deletion_survives_a_manual_rename_of_the_parent(both: Sheets
     assert "eth1" not in both.names
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_new", [False, True])
 async def test_kept_link_survives_renames_of_the_peer_that_the_source_wants(sheets: Sheets, is_new: bool) -> None:
     sheets.config["track_renames"] = True
@@ -251,6 +259,7 @@ async def test_deleted_cable_stays_deleted_when_the_rename_of_a_switch_changes_i
     assert "dist1 to sw2" not in sheets.names
 
 
+@pytest.mark.long
 async def test_keep_of_an_earlier_release_is_recognised_by_name(both: Sheets, monkeypatch: pytest.MonkeyPatch) -> None:
     make_edit(both, "deletion")
     both.edit("sw3", site=both.find("fra"))

@@ -110,6 +110,7 @@ async def test_rejection_follows_a_chain_of_renames_until_it_is_lifted(sources: 
     assert site.read()["a"] == "wrong"
 
 
+@pytest.mark.long
 async def test_only_the_new_name_withdraws_a_rejection(sources: Sources, site: Installation) -> None:
     await sources.reject_first_of_three("old")
     await sources.transfer("old", "new")
@@ -189,6 +190,7 @@ async def test_run_of_the_old_name_is_reverted_under_the_new_one(sources: Source
 # Nodes that a revert creates again
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["old", "sheet"])
 async def test_rejection_follows_a_recreated_node(sources: Sources, site: Installation, source: str) -> None:
     await sources.reject_first_of_three(source)
@@ -205,6 +207,7 @@ async def test_rejection_follows_a_recreated_node(sources: Sources, site: Instal
     assert site.read()["a"] == "wrong"
 
 
+@pytest.mark.long
 async def test_rejected_value_of_a_dropped_row_holds_no_delete_of_another_source(
     sources: Sources, site: Installation
 ) -> None:
@@ -215,6 +218,7 @@ async def test_rejected_value_of_a_dropped_row_holds_no_delete_of_another_source
     assert "a" not in site.read()
 
 
+@pytest.mark.long
 async def test_request_follows_a_recreated_node(sources: Sources, site: Installation) -> None:
     await sources.request("sheet", "abcd", **WRONG)
     await sources.revert(await sources.sync("old", "-bcd", PRUNE))
@@ -225,6 +229,7 @@ async def test_request_follows_a_recreated_node(sources: Sources, site: Installa
     assert site.read()["a"] == "wrong"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("options", [PRUNE, KEEP], ids=["deleted", "released"])
 @pytest.mark.parametrize("has_returned", [False, True], ids=["missing", "returned"])
 async def test_row_is_missed_after_a_revert_until_it_returns(
@@ -241,6 +246,7 @@ async def test_row_is_missed_after_a_revert_until_it_returns(
 # What others have changed since the run
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["sheet", "other"])
 @pytest.mark.parametrize("is_planned_first", [False, True], ids=["before_the_plan", "before_the_apply"])
 async def test_revert_leaves_an_object_dropped_by_another_source(

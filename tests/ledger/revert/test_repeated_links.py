@@ -78,6 +78,7 @@ async def test_mistake_waits_until_it_is_rejected_and_can_be_approved_after_all(
     assert (await net.sync()).exit_code is ExitCode.DONE
 
 
+@pytest.mark.long
 async def test_write_to_another_field_does_not_release_a_reverted_value(net: Network) -> None:
     net.rows["sw1"]["note"] = "wrong"
     await sync_and_revert(net)
@@ -91,6 +92,7 @@ async def test_write_to_another_field_does_not_release_a_reverted_value(net: Net
     await expect_request(net)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("answer", ["correct", "reject"])
 async def test_other_field_of_a_request_syncs_after_the_answer(net: Network, answer: str) -> None:
     net.rows["sw1"]["note"] = "wrong"
@@ -110,6 +112,7 @@ async def test_other_field_of_a_request_syncs_after_the_answer(net: Network, ans
         assert net.read()["sw1"]["note"] is None
 
 
+@pytest.mark.long
 async def test_rejection_keeps_both_a_revert_and_a_manual_edit_of_one_object(net: Network) -> None:
     net.add_racks(lists_devices=False)
     await net.sync()
@@ -149,6 +152,7 @@ async def test_other_value_of_a_single_link_needs_no_decision(net: Network, port
     assert (await net.sync()).exit_code is ExitCode.DONE
 
 
+@pytest.mark.long
 async def test_link_is_guarded_at_its_other_end_until_one_approval(net: Network) -> None:
     def move(rack: str) -> None:
         for name in ("r1", "r2"):
@@ -167,6 +171,7 @@ async def test_link_is_guarded_at_its_other_end_until_one_approval(net: Network)
         assert net.read()["sw1"]["rack"] == [rack]
 
 
+@pytest.mark.long
 async def test_restored_object_can_be_retired_after_the_source_has_written_it(net: Network) -> None:
     net.add("addresses", "ip2", port="sw2:1")
     await net.sync()
@@ -250,6 +255,7 @@ async def test_renamed_row_finds_a_switch_that_was_dropped_before_its_delete(net
     assert "sw3" not in net.read()
 
 
+@pytest.mark.long
 async def test_other_switch_can_take_the_name_of_a_restored_one(net: Network) -> None:
     await restore_dropped_switch(net)
     node_id = net.find("sw4")

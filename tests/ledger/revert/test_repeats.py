@@ -71,6 +71,7 @@ async def test_repeat_waits_while_the_rest_syncs(site: Installation, answer: str
     assert (await get_sync(site.context, "tags")).state == ("rejected" if answer == "reject" else "in_sync")
 
 
+@pytest.mark.long
 async def test_schedule_keeps_running_and_another_value_needs_no_decision(site: Installation) -> None:
     await site.sync()
     await sync_and_revert(site, SHUT)
@@ -85,6 +86,7 @@ async def test_schedule_keeps_running_and_another_value_needs_no_decision(site: 
     assert site.read() == SHUT
 
 
+@pytest.mark.long
 async def test_each_value_of_several_reverted_runs_waits(site: Installation) -> None:
     await sync(site, OLD)
     second, third = [await sync(site, dict.fromkeys("abc", text)) for text in ("second", "third")]
@@ -96,6 +98,7 @@ async def test_each_value_of_several_reverted_runs_waits(site: Installation) -> 
     assert site.read() == OLD | {"c": "fourth"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["", "x" * 3000, "é '\"\\ 1e22"], ids=["blank", "long", "escaped"])
 async def test_no_option_releases_a_repeat(site: Installation, text: str) -> None:
     wrong = WRONG | {"a": text}
@@ -128,6 +131,7 @@ async def test_partial_revert_guards_only_what_it_has_undone(site: Installation)
     assert site.read() == wrong | {"a": "old"}
 
 
+@pytest.mark.long
 async def test_half_applied_revert_is_guarded_and_can_be_resumed_after_a_pass(site: Installation) -> None:
     await sync(site, OLD)
     wrong = dict.fromkeys("abc", "shut")

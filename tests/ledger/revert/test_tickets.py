@@ -141,6 +141,7 @@ async def test_reason_of_a_run_selects_it_only_if_it_has_no_other_reason(site: I
     assert site.read() == dict.fromkeys("abc", "second")
 
 
+@pytest.mark.long
 async def test_reason_of_a_run_warns_about_authors_only_if_its_edits_have_any(
     site: Installation, netbox: LoggedServer
 ) -> None:

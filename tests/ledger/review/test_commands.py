@@ -95,6 +95,7 @@ def test_unknown_kind_is_usage_error(cli: CommandLine) -> None:
     assert cli.run("show", run, "--kind", "BuiltinTag").returncode == 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_review_shows_conflicts(cli: CommandLine) -> None:
     cli.source({"name": "a", "description": "ours"}, {"name": "b"})
@@ -120,6 +121,7 @@ def test_review_shows_conflicts(cli: CommandLine) -> None:
     assert "new conflicts on 1 object" in cli.run("show", second["run"]).stderr
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("ended", [False, True])
 @pytest.mark.rules("G11")
 @pytest.mark.slow

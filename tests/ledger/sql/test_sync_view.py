@@ -77,6 +77,7 @@ def refuse(site: Installation, text: str, answer: FaultAnswer) -> None:
     site.cli.sandbox.faults.add(FaultRule(answer=answer, contains=text, count=None, branch=site.cli.branch))
 
 
+@pytest.mark.long
 async def test_five_questions_have_answers_after_a_bad_day(site: Installation, analyst: Analyst) -> None:
     # Two sources are in sync, and a delete was approved.
     site.write("abcde")
@@ -190,6 +191,7 @@ async def test_applied_plan_ends_the_failure_of_a_pass(site: Installation, analy
     assert (await fail_pass()).failing_since not in (None, first.failing_since)
 
 
+@pytest.mark.long
 async def test_runs_that_have_not_read_the_source_do_not_end_its_outage(site: Installation, analyst: Analyst) -> None:
     site.write("abcdefgh")
     await site.sync()

@@ -381,6 +381,7 @@ def test_cable_between_a_renamed_and_a_rejected_switch_stays_whole(site: Site) -
     assert site.read_cables() == CABLES
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_grace_period_keeps_missing_cables_and_does_not_delay_a_repatch(site: Site) -> None:
     site.cli.declare(EXEMPT)
@@ -405,6 +406,7 @@ def test_document_retires_a_switch_with_its_cable_only_as_a_whole(site: Site) ->
     assert site.read_cables() == WITHOUT_A
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(("way", "code"), [("document", 3), ("rows", 0)])
 def test_link_that_another_source_claims_keeps_the_cable(site: Site, way: str, code: int) -> None:
@@ -437,6 +439,7 @@ def test_link_that_the_document_states_from_the_port_keeps_the_cable(site: Site)
     assert site.read_cables() == WITHOUT_A
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_emptied_list_of_exempt_cables_waits_for_a_decision(site: Site) -> None:
     site.cli.declare(EXEMPT)

@@ -83,6 +83,7 @@ async def test_rejection_keeps_the_object_and_needs_no_attention(net: Network) -
     assert (await get_sync(net.context, "net")).state == "in_sync"
 
 
+@pytest.mark.long
 async def test_delete_goes_ahead_once_the_value_is_cleared(net: Network) -> None:
     edit(net, "sw3", note="typed")
     net.delete("sw3", hold=False)
@@ -92,6 +93,7 @@ async def test_delete_goes_ahead_once_the_value_is_cleared(net: Network) -> None
     assert "sw3" not in net.read()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_edited", [False, True])
 async def test_earlier_pass_without_prune_changes_nothing(net: Network, is_edited: bool) -> None:
     net.rows["sw1"]["note"] = "from the source"
@@ -125,6 +127,7 @@ async def test_revert_does_not_change_who_entered_a_value(net: Network, is_edite
     assert causes == ({"reverted_change", "unconfirmed_delete"} if is_edited else {"reverted_change"})
 
 
+@pytest.mark.long
 async def test_cable_that_a_person_made_holds_the_delete_of_its_switch(net: Network) -> None:
     net.cli.sandbox.store.create("LabCable", {"name": "patch", "ends": [net.find("sw3:1"), net.find("sw4:1")]})
     net.delete("sw3", hold=False)
@@ -155,6 +158,7 @@ async def test_only_the_link_that_a_person_made_from_the_other_end_counts(net: N
     assert net.read()["sw4"]["rack"] == ["r2"]
 
 
+@pytest.mark.long
 async def test_strict_mirror_asks_nothing(net: Network) -> None:
     net.config["on_drift"] = "overwrite"
     await net.sync()
@@ -167,6 +171,7 @@ async def test_strict_mirror_asks_nothing(net: Network) -> None:
 # Proposed Changes
 
 
+@pytest.mark.long
 async def test_delete_is_proposed_only_after_its_confirmation(net: Network) -> None:
     proposals = net.cli.sandbox.store.proposed_changes
     edit(net, "sw3", note="typed")
@@ -200,6 +205,7 @@ async def test_value_typed_while_the_delete_is_proposed_closes_the_proposal(net:
 # The review
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cli", [[attribute("enable_secret"), attribute("settings", "JSON")]], indirect=True)
 async def test_every_review_names_all_entered_values(net: Network, private_dsns: dict[str, str]) -> None:
     tags = [net.find("old"), net.find("spare")]

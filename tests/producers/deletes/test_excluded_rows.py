@@ -166,6 +166,7 @@ async def test_links_stay_without_pruning_and_their_other_ends_keep_syncing(net:
         assert net.read() == objects
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_links_stay_if_another_source_keeps_the_device(net: Network) -> None:
     await net.sync()

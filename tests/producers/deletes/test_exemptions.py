@@ -61,6 +61,7 @@ def is_whole(net: Network) -> bool:
     return nodes.get(CABLE, {}).get("ends") == ["sw1:1", "sw2:1"] and nodes.get("ip", {}).get("port") == ["sw1:1"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_rejected", [False, True])
 async def test_repatch_needs_nobody_while_a_deleted_switch_stays_whole(net: Network, is_rejected: bool) -> None:
     schedule = SyncSettings(name="nightly-net", config_file=net.write(), schedule="@daily", prune=True)
@@ -154,6 +155,7 @@ async def test_cable_stays_kept_when_its_switch_returns_without_it(net: Network)
     assert net.read()["sw1:1"]["cable"] == [CABLE]
 
 
+@pytest.mark.long
 async def test_cable_of_a_rejected_mass_delete_stays_when_its_switch_returns_without_it(net: Network) -> None:
     net.delete("c1", hold=False)
     rows = net.rows

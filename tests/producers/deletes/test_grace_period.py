@@ -188,6 +188,7 @@ async def test_row_that_returns_without_a_valid_key_protects_its_node(net: Netwo
     assert net.read() == {}
 
 
+@pytest.mark.long
 async def test_takeover_keeps_a_node_but_enrichment_and_transfer_change_no_date(net: Network, context: Context) -> None:
     await net.sync("d1 d2")
     before = net.read()
@@ -281,6 +282,7 @@ async def test_only_starts_the_period_of_a_device_with_its_ports(net: Network) -
 # Guards and decisions
 
 
+@pytest.mark.long
 async def test_mass_loss_is_held_at_its_release_and_when_it_is_due(net: Network) -> None:
     await net.sync("d1 d2")
     await net.sync("", GUARDED)
@@ -300,6 +302,7 @@ def list_reasons(result: SyncResult) -> list[str]:
     return [hold.reason for part in result.plan.parts for hold in part.holds]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("decision", ["approval", "option", "merge"])
 async def test_drops_in_their_grace_period_add_up_until_the_loss_is_approved(net: Network, decision: str) -> None:
     await net.sync(name_devices(12))
@@ -352,6 +355,7 @@ async def test_changed_settings_hold_both_the_release_and_the_delete(net: Networ
     assert len(net.read()) == 2
 
 
+@pytest.mark.long
 async def test_new_period_withdraws_a_waiting_delete_and_asks_again_when_due(net: Network, context: Context) -> None:
     await net.sync("d1")
     await declare_sync(context, context.settings.sync[0].model_copy(update={"config_file": net.write("")}))
@@ -414,6 +418,7 @@ def test_unclear_period_is_refused(tmp_path: Path, keys: dict[str, Any]) -> None
         write_config(tmp_path, {}, [SITES], **keys)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["grace period", "waiting", "rejected"])
 async def test_source_is_only_silent_until_its_delete_is_applied(net: Network, fate: str) -> None:
     async def sync_sheet(serial: str) -> str:

@@ -51,6 +51,7 @@ async def test_prune_waits_from_five_objects_and_above_a_tenth(
     assert count_switches(net) == (total if is_held else total - pruned)
 
 
+@pytest.mark.long
 async def test_new_objects_of_a_cut_off_export_do_not_wait(net: Network) -> None:
     await sync(net, 20)
     export(net, 10)
@@ -59,6 +60,7 @@ async def test_new_objects_of_a_cut_off_export_do_not_wait(net: Network) -> None
     assert "fw1" in net.read()
 
 
+@pytest.mark.long
 async def test_option_waives_the_question(net: Network) -> None:
     await sync(net, 20)
     export(net, 14)
@@ -66,6 +68,7 @@ async def test_option_waives_the_question(net: Network) -> None:
     assert count_switches(net) == 14
 
 
+@pytest.mark.long
 async def test_one_switch_is_retired_with_its_ports_cables_and_addresses(net: Network) -> None:
     export(net, 2)
     for number in range(2, 8):
@@ -117,6 +120,7 @@ async def test_approval_rule_does_not_hide_the_mass_delete(net: Network) -> None
     assert run.approval.causes == {"approval_rule", "mass_delete"}
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("total", "first", "second"), [(24, 17, 16), (5, 2, 1)], ids=["tenth", "half"])
 async def test_rejected_mass_delete_counts_towards_the_next_prune(
     net: Network, total: int, first: int, second: int
@@ -155,6 +159,7 @@ async def clock(net: Network, monkeypatch: pytest.MonkeyPatch) -> LedgerClock:
     return clock
 
 
+@pytest.mark.long
 async def test_cut_off_export_is_asked_about_when_its_deletes_are_due(net: Network, clock: LedgerClock) -> None:
     assert not list_reasons(await sync(net, 16))
     clock.advance(days=8)

@@ -69,6 +69,7 @@ async def test_revert_under_a_raised_limit_supersedes_the_one_that_waits(site: I
     assert (read_names(site), (await site.app.get_run(first)).status) == ("", "superseded")
 
 
+@pytest.mark.long
 async def test_each_raise_of_the_limit_supersedes_the_request(site: Installation) -> None:
     first = request(site, "abcdx")
     assert (read_names(site), request(site, "abcdx")) == ("abcdefghx", first)
@@ -100,6 +101,7 @@ async def test_raised_limit_releases_nothing_that_another_rule_has_held(site: In
     assert request(site, "abcde") == first
 
 
+@pytest.mark.long
 async def test_only_does_not_bring_the_other_deletes_within_the_limit(site: Installation) -> None:
     for options in (("--only", "h"), ("--only", "g"), ()):
         with pytest.raises(DecisionForbiddenError):

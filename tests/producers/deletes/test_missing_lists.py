@@ -164,6 +164,7 @@ async def test_items_follow_a_renamed_parent_and_are_not_missed(poller: Poller) 
     assert poller.names == "b b1 z z1"  # The rename of a missed node would be held.
 
 
+@pytest.mark.long
 async def test_missing_list_neither_starts_nor_ends_a_grace_period(
     poller: Poller, monkeypatch: pytest.MonkeyPatch
 ) -> None:

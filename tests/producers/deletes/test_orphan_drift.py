@@ -39,6 +39,7 @@ async def test_links_of_an_orphan_are_not_unconfirmed_on_its_peers(net: Network)
     assert await net.list_drift() == []
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fate", ["waiting", "rejected", "grace period"])
 async def test_object_whose_delete_is_put_off_has_no_unconfirmed_values(net: Network, fate: str) -> None:
     async def sync_sheet(*devices: str) -> None:

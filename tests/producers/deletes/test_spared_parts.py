@@ -104,6 +104,7 @@ async def test_port_that_leaves_a_listed_adopted_switch_is_pruned(adopted: Netwo
     assert read_remains(adopted) == {"sw1"}
 
 
+@pytest.mark.long
 async def test_switch_that_returns_gets_the_same_parts_back(adopted: Network) -> None:
     rows, port_id = adopted.rows, adopted.find("sw1:1")
     retire(adopted)
@@ -114,6 +115,7 @@ async def test_switch_that_returns_gets_the_same_parts_back(adopted: Network) ->
     assert (status.state, status.adopted_objects) == ("in_sync", 0)
 
 
+@pytest.mark.long
 async def test_switch_that_returns_without_its_parts_loses_them(adopted: Network) -> None:
     retire(adopted)
     await adopted.sync()
@@ -122,6 +124,7 @@ async def test_switch_that_returns_without_its_parts_loses_them(adopted: Network
     assert read_remains(adopted) == {"sw1"}
 
 
+@pytest.mark.long
 async def test_cable_and_address_are_pruned_once_somebody_deletes_the_switch(adopted: Network) -> None:
     retire(adopted)
     await adopted.sync()
@@ -131,6 +134,7 @@ async def test_cable_and_address_are_pruned_once_somebody_deletes_the_switch(ado
     assert (status.state, status.adopted_objects) == ("in_sync", 0)
 
 
+@pytest.mark.long
 async def test_prune_adopted_deletes_the_switch_with_the_parts_that_had_stayed(adopted: Network) -> None:
     retire(adopted)
     await adopted.sync()
@@ -138,6 +142,7 @@ async def test_prune_adopted_deletes_the_switch_with_the_parts_that_had_stayed(a
     assert read_remains(adopted) == set()
 
 
+@pytest.mark.long
 async def test_request_for_the_whole_switch_outlasts_a_pass_that_spares_it(adopted: Network) -> None:
     retire(adopted)
     request = (await run_schedule(adopted, prune_adopted=True)).waiting_run
@@ -167,6 +172,7 @@ async def test_cable_goes_with_the_switch_at_its_other_end(adopted: Network) -> 
     assert read_remains(adopted) == WHOLE - {CABLE}
 
 
+@pytest.mark.long
 async def test_new_cable_replaces_the_cable_of_a_spared_switch(adopted: Network) -> None:
     retire(adopted)
     await adopted.sync()

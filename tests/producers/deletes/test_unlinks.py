@@ -48,6 +48,7 @@ async def revert_run(net: Network, result: SyncResult) -> None:
 # While the delete waits
 
 
+@pytest.mark.long
 async def test_unlinks_wait_with_the_delete_and_are_applied_with_it(net: Network) -> None:
     before = net.read()
     net.delete("sw1")
@@ -63,6 +64,7 @@ async def test_unlinks_wait_with_the_delete_and_are_applied_with_it(net: Network
     assert await net.list_drift() == []
 
 
+@pytest.mark.long
 @slow
 async def test_pass_without_prune_leaves_the_links_and_their_request(net: Network) -> None:
     before = net.read()
@@ -91,6 +93,7 @@ async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_prunes(net: Netw
     assert net.read()["ip"]["port"] == []
 
 
+@pytest.mark.long
 @slow
 async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_has_never_run(net: Network) -> None:
     before = net.read()
@@ -104,6 +107,7 @@ async def test_pass_by_hand_leaves_the_links_to_a_schedule_that_has_never_run(ne
             assert net.read()["ip"]["port"] == ports
 
 
+@pytest.mark.long
 @slow
 async def test_links_that_move_do_not_wait_and_are_no_drift(net: Network) -> None:
     net.delete("sw1")
@@ -129,6 +133,7 @@ async def test_only_mapped_end_of_a_cable_moves_to_the_switch_that_replaces_its_
     assert net.read()["uplink"]["ends"] == ["sw3:1"]
 
 
+@pytest.mark.long
 @slow
 async def test_unlink_from_a_peer_that_stays_anyway_does_not_wait(net: Network) -> None:
     net.cli.sandbox.store.create("LabTag", {"name": "adopted"})
@@ -161,6 +166,7 @@ async def test_cable_waits_with_the_mass_loss_of_its_ports_in_a_sync_that_does_n
     assert net.read().get(CABLE) == cable
 
 
+@pytest.mark.long
 @slow
 async def test_selected_delete_brings_its_unlinks_and_one_revert_undoes_all(net: Network) -> None:
     before = net.read()
@@ -204,6 +210,7 @@ async def test_rejection_keeps_the_links_while_everything_else_syncs(net: Networ
     assert expected.keys() - net.read().keys() == {"sw1", "sw1:1", "old", CABLE, POWER}
 
 
+@pytest.mark.long
 @slow
 async def test_rejection_of_a_widely_used_tag_spares_edits_and_ends_when_the_tag_returns(net: Network) -> None:
     rows = net.rows
@@ -455,6 +462,7 @@ async def test_many_cables_that_would_share_a_name_keep_their_nodes_and_names(ne
     assert net.read() == before
 
 
+@pytest.mark.long
 @slow
 async def test_invalid_row_does_not_unplug_a_rejected_switch(net: Network) -> None:
     before = net.read()
@@ -490,6 +498,7 @@ async def test_parts_stay_with_a_switch_that_a_nameless_row_may_describe(net: Ne
         assert before.keys() - net.read().keys() == {"sw1", "sw1:1", "ip", CABLE}
 
 
+@pytest.mark.long
 @slow
 async def test_later_edits_sync_after_a_rule_has_held_the_unlinks_themselves(net: Network) -> None:
     expected = net.read()
@@ -560,6 +569,7 @@ async def test_reused_id_of_a_switch_casts_no_doubt_on_its_many_cables(nested: N
     assert nested.read().keys() ^ before.keys() == {"sw9", "sw9:1"}
 
 
+@pytest.mark.long
 @slow
 @pytest.mark.parametrize("is_recabled", [False, True])
 async def test_cables_follow_once_a_doubted_rename_is_approved(nested: Network, is_recabled: bool) -> None:
@@ -591,6 +601,7 @@ async def test_links_stay_if_there_are_too_many_deletes(net: Network, limit: int
     assert net.read() == before
 
 
+@pytest.mark.long
 @slow
 @pytest.mark.parametrize("dropped", ["sw1", "sw1:1"])
 async def test_links_wait_out_the_grace_period(net: Network, monkeypatch: pytest.MonkeyPatch, dropped: str) -> None:
@@ -669,6 +680,7 @@ async def test_links_share_the_problem_of_a_blocked_delete(net: Network) -> None
     assert {"sw1", CABLE}.isdisjoint(net.read())
 
 
+@pytest.mark.long
 @slow
 async def test_switch_that_cannot_be_deleted_keeps_its_dropped_address_and_cable(net: Network) -> None:
     net.add("addresses", "ip2", port="sw2:1")
@@ -754,6 +766,7 @@ async def test_cable_without_a_tracked_id_keeps_both_ends_while_its_switch_is_sp
     assert net.read()[CABLE]["ends"] == ["sw1:1", "sw2:1"]
 
 
+@pytest.mark.long
 @slow
 async def test_switch_that_returns_without_a_spared_peer_syncs_again_beside_a_second_source(net: Network) -> None:
     net.add_racks("sw1", lists_devices=False)

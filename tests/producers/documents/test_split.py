@@ -87,6 +87,7 @@ async def test_held_delete_is_still_fresh_after_the_safe_plan_has_moved_its_refe
     assert lab.list_names("Site") == ["t"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 async def test_any_changes_of_a_document_can_be_applied_later(lab: DocumentLab, seed: int) -> None:

@@ -193,6 +193,7 @@ async def test_document_yields_to_the_owner_of_a_field(lab: DocumentLab) -> None
     assert lab.list_names("Host") == ["b"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_losing_value_is_not_new_after_a_document_has_omitted_it(lab: DocumentLab) -> None:
     await lab.sync("sheet", {"Host": {"a": {"note": "x"}, "b": {"note": "x"}}})

@@ -148,6 +148,7 @@ async def test_claim_on_a_field_that_a_source_reads_makes_it_plan(sources: Sourc
     assert await sources.list_planning("sheet", "net") == ["net"]
 
 
+@pytest.mark.long
 async def test_release_of_a_value_is_announced_once(sources: Sources) -> None:
     sources.rows["sheet"]["sw2"] = {"serial": "B1"}
     await sources.sync("sheet")
@@ -208,6 +209,7 @@ async def test_new_drift_policy_of_another_source_makes_a_source_plan(sources: S
     assert await sources.list_planning("net") == ["net"]
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["net", "sheet"])
 async def test_restore_is_noticed_although_nobody_has_planned_since_the_write(sources: Sources, source: str) -> None:
     await sources.settle("sheet")

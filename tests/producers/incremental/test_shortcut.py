@@ -164,6 +164,7 @@ def test_command_says_which_pass_it_made_and_does_not_import_the_planner(cli: Co
     assert "Making a new plan, because the source has changed." in cli.expect(0, *SYNC)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_edit_makes_no_plan_or_pass_list_its_kind(site: Installation) -> None:
     await settle(site)
@@ -313,6 +314,7 @@ async def test_restored_ledger_ends_the_shortcut(site: Installation, head: tuple
     assert not await takes_shortcut(site)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_full_read_is_made_when_it_is_due_or_requested(site: Installation) -> None:
     await settle(site)

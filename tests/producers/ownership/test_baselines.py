@@ -126,6 +126,7 @@ async def test_replacement_does_not_wait_for_links_that_would_be_held_too(app: A
     assert (get_links(example), example.count("LabRoom")) == (({"p"}, {"c", "p"}), 2)
 
 
+@pytest.mark.long
 async def test_next_pass_restores_the_links_of_an_applied_replacement_that_is_denied_again(
     app: Application, example: Pipeline
 ) -> None:
@@ -173,6 +174,7 @@ async def test_released_fields_keep_their_baselines(lab: Lab) -> None:
     assert lab.get_peers("h", "place") == lab.get_peers("h", "tags") == set()
 
 
+@pytest.mark.long
 async def test_claim_that_lost_a_conflict_is_a_baseline_only_once_it_is_seen(lab: Lab) -> None:
     await lab.sync("a", hosts(note="a"))
     await lab.sync("b", hosts(note="b"), **KEEP)

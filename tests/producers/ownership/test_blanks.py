@@ -127,6 +127,7 @@ async def test_drift_lists_an_entered_value_only_where_the_entry_of_the_object_m
     assert await lab.list_drift() == [("mapped", "note")]
 
 
+@pytest.mark.long
 async def test_value_that_is_entered_after_the_source_has_cleared_its_own_stays(lab: Lab) -> None:
     await lab.sync("netbox", host(note="a", mtu=1500))
     await lab.sync("netbox", host(note=None, mtu=None))

@@ -29,6 +29,7 @@ async def test_manual_edit_is_drift_until_the_source_follows_it(lab: Lab) -> Non
     assert await lab.list_drift() == []
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_baselines_of_an_object_take_less_than_three_kibibytes(lab: Lab) -> None:
     inventory = build_inventory("note", "ams", "red")

@@ -137,6 +137,7 @@ async def test_writer_refuses_a_replacement_once_the_owner_is_back(lab: Lab) -> 
     assert read_host(lab) == KEPT
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_list_at_the_other_end_takes_back_a_link_of_a_silent_owner(lab: Lab) -> None:
     def list_hosts(*hosts: str) -> Inventory:

@@ -206,6 +206,7 @@ async def test_list_loses_only_the_peers_that_the_source_gave_it(team: AssetTeam
     assert team.lab.get_peers("sw1", "tags") == {"manual"}
 
 
+@pytest.mark.long
 async def test_values_have_conflicts_and_precedence(team: AssetTeam) -> None:
     await team.sync_sheet({"name": "sw1", "serial": "sheet"})
     rows = [{"name": "SW1", "serial": "scan"}]
@@ -273,6 +274,7 @@ async def test_ordinary_entry_creates_children_of_enriched_objects(team: AssetTe
     assert (run.findings, run.counts["skip"]) == ((), 1)
 
 
+@pytest.mark.long
 async def test_children_of_an_ordinary_row_wait_for_its_rename(team: AssetTeam) -> None:
     own_host = entry("LabHost", "hosts", ["name"], mapped("name"), {"name": "model", "static": "m"})
     options: dict[str, Any] = {"config": {"track_renames": True}}
@@ -305,6 +307,7 @@ async def test_row_keeps_its_node_after_a_rename_until_another_object_matches(te
     assert (await team.get_state("core1")).claims["sheet"].stated.is_empty
 
 
+@pytest.mark.long
 async def test_row_with_the_new_name_comes_before_the_one_with_the_old(team: AssetTeam) -> None:
     await team.sync_sheet({"name": "sw1", "note": "old"})
     await team.sync_netbox("core1", "sw2", "sw3")
@@ -312,6 +315,7 @@ async def test_row_with_the_new_name_comes_before_the_one_with_the_old(team: Ass
     assert (team.read("note")["core1"], run.omissions.unmatched_rows) == ("new", 1)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("listed_host", ["sw1", "core1"])
 async def test_port_under_the_new_name_comes_first_whichever_name_its_host_row_has(
     team: AssetTeam, listed_host: str
@@ -412,6 +416,7 @@ async def test_invalid_row_releases_nothing(team: AssetTeam, invalid: dict[str, 
     assert len(run.findings) == 1
 
 
+@pytest.mark.long
 async def test_export_that_matches_nothing_any_more_is_held(team: AssetTeam) -> None:
     names = [f"sw{number}" for number in range(1, 7)]
     await team.sync_netbox(*names)
@@ -690,6 +695,7 @@ async def test_links_stay_with_their_device_while_another_table_moves(team: Asse
     assert list_held(await team.plan("sheet", tables, mapping)) == [("LabHost", "reassigned_ids")]
 
 
+@pytest.mark.long
 async def test_row_that_was_missing_during_a_replacement_returns_to_its_device(team: AssetTeam) -> None:
     row, other, mapping = host("sw1", "uplink", serial="F1"), host("sw2", "other"), [HOSTS, PORTS]
     await team.sync_sheet(row, other, mapping=mapping)

@@ -80,6 +80,7 @@ async def test_rejected_value_stays_rejected_while_other_fields_flow(lab: Docume
     assert run.manifest.withdraws is None
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_rejected_link_stays_while_other_fields_flow(lab: DocumentLab) -> None:
     await lab.sync("git", {"Site": {"s": {}}, "Host": {"h": {"note": "1", "site": "s"}}})

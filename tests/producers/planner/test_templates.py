@@ -251,6 +251,7 @@ async def test_create_keeps_its_template_in_spite_of_the_order_of_kinds(lab: Doc
     ]
 
 
+@pytest.mark.long
 async def test_document_refers_to_components_of_a_template(lab: DocumentLab) -> None:
     host = upsert("Host", h={"object_template": "t", "uplink": ["h", "e1"]})
     run = await lab.converge(
@@ -338,6 +339,7 @@ async def test_copied_component_is_no_manual_edit_unlike_one_that_is_added_later
     assert [hold.cause for hold in (await plan_with_fan("added")).holds] == ["manual_edit"]
 
 
+@pytest.mark.long
 @pytest.mark.slow
 def test_sync_makes_the_second_pass(lab: DocumentLab, cli_database: Path) -> None:
     pipeline = lab.pipeline

@@ -65,6 +65,7 @@ async def test_existing_links_stay_with_their_claims(lab: Lab) -> None:
     assert lab.get_peers("h", "tags") == {"blue"}
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize(("max_count", "tags"), [(2, {"red", "green"}), (3, {"red", "green", "blue"})])
 async def test_list_with_a_typo_gains_a_member_only_if_it_fits(tmp_path: Path, max_count: int, tags: set[str]) -> None:

@@ -40,6 +40,7 @@ def write(site: Installation, **descriptions: str) -> None:
     site.cli.source(*({"name": name, "description": text} for name, text in descriptions.items()))
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_rejected_write_is_a_problem_and_backs_off(site: Installation, clock: Clock) -> None:
     write(site, a="fine", b="poison", c="fine", d="fine")
@@ -65,6 +66,7 @@ async def test_rejected_write_is_a_problem_and_backs_off(site: Installation, clo
     assert ((await site.sync()).state, site.read()["b"]) == ("in_sync", "poison")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 async def test_corrected_write_is_tried_at_once(site: Installation) -> None:
@@ -118,6 +120,7 @@ async def test_failure_of_an_earlier_request_that_the_pass_releases_is_recorded(
     assert (await get_sync(site.context, "tags")).state == "failing"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_pass_plans_again_only_so_often(site: Installation, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("ledger.app.sync.passes.MAX_REPLANS", 1)
@@ -137,6 +140,7 @@ async def test_missing_permission_leaves_out_all_such_writes(site: Installation)
     assert (status.state, status.problems[0].count, len(await site.app.list_runs())) == ("failing", 3, 1)
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_rejected_token_is_not_held_against_a_write(site: Installation) -> None:
     reject(site, "old", FaultAnswer.UNAUTHORISED_401)
@@ -147,6 +151,7 @@ async def test_rejected_token_is_not_held_against_a_write(site: Installation) ->
     assert (await site.sync()).state == "in_sync"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_unattended_pass_plans_again_if_another_source_wrote_first(site: Installation) -> None:
     other = site.cli.folder / "other.yml"

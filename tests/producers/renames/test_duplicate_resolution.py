@@ -143,6 +143,7 @@ async def test_newcomer_stays_off_the_node_of_a_filtered_twin(lab: Lab, is_relea
     assert list_changes(await plan(track_renames=False)) == ["create sw1 / eth9", "update sw1"]
 
 
+@pytest.mark.long
 async def test_child_behind_an_outgoing_key_does_not_give_its_id_to_a_node(lab: Lab) -> None:
     await lab.sync("b", build_north(), **TRACKED)
     await lab.sync("a", {"Port": {"eth0": {"id": 1, "host": "sw1"}}}, **TRACKED)

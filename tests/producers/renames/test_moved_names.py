@@ -32,6 +32,7 @@ def exchange_by_hand(sheets: CabledSheets, names: tuple[str, ...]) -> None:
 # Rows that have not changed
 
 
+@pytest.mark.long
 @each_exchange
 async def test_exchanged_names_are_manual_edits_that_can_be_undone(
     sheets: CabledSheets, names: tuple[str, ...]
@@ -95,6 +96,7 @@ async def test_one_unchanged_row_keeps_a_whole_rotation_with_its_objects(sheets:
     assert sheets.read() == expected
 
 
+@pytest.mark.long
 async def test_spare_that_takes_the_name_of_a_dead_switch_keeps_its_serial(sheets: CabledSheets) -> None:
     await sheets.sync()
     dead_id, spare_id = sheets.find("sw1"), sheets.find("sw2")
@@ -111,6 +113,7 @@ async def test_spare_that_takes_the_name_of_a_dead_switch_keeps_its_serial(sheet
 # Rows that follow a name
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_approved", [True, False], ids=["approved", "rejected"])
 async def test_bulk_edit_after_an_exchange_waits_whatever_the_options(sheets: CabledSheets, is_approved: bool) -> None:
     sheets.omit_serials()

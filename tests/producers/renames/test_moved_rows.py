@@ -95,6 +95,7 @@ async def test_unchanged_row_is_held_after_a_person_has_replaced_its_object(
     assert (await sync_sheet(site, a="F1", b="F2", c="F4")).outcome == "duplicate"
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("is_rejected", [False, True])
 async def test_value_that_was_never_applied_is_held_for_the_next_object_too(
@@ -124,6 +125,7 @@ async def test_value_that_was_never_applied_is_held_for_the_next_object_too(
         assert site.read()["a"] is None
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("why_withdrawn", ["deleted", "renamed", "gap"])
 async def test_value_of_a_withdrawn_request_is_held_for_the_next_object(site: Installation, why_withdrawn: str) -> None:

@@ -90,6 +90,7 @@ async def test_other_source_does_not_create_old_name_again(lab: Lab) -> None:
     assert (conflict.field, conflict.source, conflict.value) == ("name", "b", "old")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_old_name_finds_renamed_peer_for_source_that_links_to_it(lab: Lab) -> None:
     def peers(suffix: str) -> Inventory:
@@ -388,6 +389,7 @@ def move_source(lab: Lab, folder: str) -> None:
     lab.pipeline.folder.mkdir()
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_ids_of_another_system_rename_nothing(lab: Lab) -> None:
     await lab.sync("a", numbered("x", "y", "z"), config=TRACKED)
@@ -471,6 +473,7 @@ async def test_plan_is_stale_if_another_source_renames_its_peer(lab: Lab) -> Non
     assert lab.pipeline.count("LabCampus") == 0
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_dropped_id_that_returns_with_another_key_is_held(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"old": {"id": 1}}}, config=TRACKED)
@@ -496,6 +499,7 @@ async def test_reused_id_holds_children_if_another_source_owns_the_name(lab: Lab
     assert count_changes(get_only_changes(run))["create"] == 1
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_reused_id_of_an_invalid_row_holds_its_children(lab: Lab) -> None:
     await lab.sync("b", {"Host": {"old": {}}})
@@ -595,6 +599,7 @@ async def test_approved_renames_are_written_once_that_is_possible(lab: Lab) -> N
     assert (lab.find("y").id, lab.find("x").id) == before
 
 
+@pytest.mark.long
 @pytest.mark.slow
 async def test_new_row_waits_for_a_name_whose_approved_rename_is_not_written_yet(lab: Lab) -> None:
     await lab.sync("b", {"Host": {"taken": {}}})

@@ -24,6 +24,7 @@ async def track_ids(sheets: Sheets) -> None:
     await sheets.sync()
 
 
+@pytest.mark.long
 async def test_identical_rows_count_as_one_but_prevent_the_deletes_of_their_file(sheets: Sheets) -> None:
     await track_ids(sheets)
     sheets.files["devices"] += "1,sw1,,SN1,ams\n"
@@ -42,6 +43,7 @@ async def test_identical_rows_count_as_one_but_prevent_the_deletes_of_their_file
     assert "sw4" not in sheets.names
 
 
+@pytest.mark.long
 @pytest.mark.rules("G11")
 async def test_differing_rows_with_one_id_change_nothing_until_they_are_corrected(sheets: Sheets) -> None:
     await track_ids(sheets)

@@ -64,6 +64,7 @@ async def test_name_stays_outgoing_from_a_lifted_rejection_until_the_next_pass(
     assert await list_claimants() == ["east", "west"]
 
 
+@pytest.mark.long
 async def test_new_object_does_not_replace_the_values_of_one_whose_delete_is_rejected(site: Installation) -> None:
     await sync(site, "west", {"z": "other"})  # Silence is recorded only for a kind that has a second source.
     await sync(site, "east", {"a": "first"})
@@ -84,6 +85,7 @@ async def test_object_that_moves_to_another_source_keeps_its_node(site: Installa
     assert "west" in (await ledger.ownership.read(1)).objects[site.find("a")].claimants
 
 
+@pytest.mark.long
 async def test_row_id_that_is_reused_after_a_denied_delete_is_held(site: Installation) -> None:
     kept = {"a": "first", "b": "second"}
     await sync(site, "east", kept | {"c": "retired"})

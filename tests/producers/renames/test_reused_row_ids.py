@@ -33,6 +33,7 @@ def is_doubted(plan: Plan) -> bool:
     return plan.held_part is not None and any(hold.cause == "reassigned_ids" for hold in plan.held_part.holds)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("continue_on_error", [True, False], ids=["skipped", "refused"])
 async def test_id_is_missed_although_another_row_is_invalid(site: Installation, continue_on_error: bool) -> None:
     await sync(site, {1: "a", 2: "b", 3: "c"})
@@ -90,6 +91,7 @@ async def drop_and_revert(site: Installation, options: PlanOptions) -> None:
     await site.app.apply(revert.run, expected_checksum=revert.plan_checksum)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("prune", [True, False], ids=["deleted", "released"])
 async def test_id_is_still_missed_after_a_revert_has_restored_it(site: Installation, prune: bool) -> None:
     await drop_and_revert(site, PlanOptions(prune=prune))

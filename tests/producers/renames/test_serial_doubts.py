@@ -42,6 +42,7 @@ async def test_new_switch_does_not_take_over_the_record_of_the_old_one(sheets: C
     assert list_causes(waiting) == ["doubted_match"]
 
 
+@pytest.mark.long
 async def test_request_names_both_objects_and_what_each_answer_does(
     sheets: CabledSheets, context: Context, private_dsns: dict[str, str]
 ) -> None:
@@ -195,6 +196,7 @@ async def test_waiting_repair_is_asked_again_once_it_is_in_doubt(sheets: CabledS
     assert (await sheets.app.get_run(get_request(repair))).state != "waiting"
 
 
+@pytest.mark.long
 async def test_serial_of_a_hand_made_switch_waits_until_it_is_corrected_there(sheets: CabledSheets) -> None:
     await sheets.sync()
     spare_id = sheets.cli.sandbox.store.create("LabDevice", {"name": "spare", "serial": "SN9"}, branch="main")
@@ -321,6 +323,7 @@ async def test_second_source_that_differs_only_in_the_serial_asks_nothing(sheets
     assert sheets.read()[sheets.find("sw1")]["note"] == "in the lab"
 
 
+@pytest.mark.long
 async def test_second_sheet_does_not_duplicate_a_switch_whose_rename_waits(sheets: CabledSheets) -> None:
     sheets.syncs["rooms"] = [
         entry("LabDevice", "devices", ["name"], mapped("name"), mapped("site", reference="LabSite"))
@@ -349,6 +352,7 @@ async def test_asset_sheet_does_not_exchange_two_serials(sheets: CabledSheets) -
     await sheets.assert_quiet(name="assets")
 
 
+@pytest.mark.long
 async def test_document_keeps_the_ports_of_a_doubted_switch(sheets: CabledSheets) -> None:
     def declare(first: str, second: str) -> list[dict[str, object]]:
         ports = upsert("Port", eth1={"device": "#" + first}) | {"@type": "reconcile"}

@@ -157,6 +157,7 @@ async def test_other_spelling_of_a_removed_row_is_a_suspected_rename(sheets: She
     assert sheets.read().keys() == node_ids
 
 
+@pytest.mark.long
 async def test_second_sheet_does_not_duplicate_a_switch_whose_rename_waits(sheets: Sheets) -> None:
     sheets.files["assets"] = "name,site\nsw1,ams\nsw2,fra\n"
     sheets.syncs["assets"] = [
@@ -186,6 +187,7 @@ async def mistype(sheets: Sheets, options: PlanOptions) -> SyncResult:
     return await sheets.sync(options)
 
 
+@pytest.mark.long
 async def test_misspelt_site_waits_with_its_switches_until_it_is_confirmed(sheets: Sheets) -> None:
     result = await mistype(sheets, PRUNE)
     assert "the new LabSite 'Leesd' looks like LabSite 'Leeds'" in get_reason(result)
@@ -239,6 +241,7 @@ async def test_typo_of_a_hand_made_site_that_no_row_mentions_waits(sheets: Sheet
     assert sheets.names.isdisjoint({"Leesd", "sw2"})
 
 
+@pytest.mark.long
 async def test_sites_with_rows_of_their_own_may_differ_by_a_letter(sheets: Sheets) -> None:
     sheets.replace("ams", "Leeds")
     sheets.replace("fra", "Leesd")

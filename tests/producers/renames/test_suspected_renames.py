@@ -214,6 +214,7 @@ async def test_rejected_typo_does_not_forbid_the_delete_of_the_site_that_the_swi
     assert sheets.names & {"core2", "fra"} == {"core2"}
 
 
+@pytest.mark.long
 async def test_rejected_replacement_is_not_asked_about_as_a_rename(sheets: Sheets) -> None:
     """Earlier versions offered only the replacement, so their ledgers have such rejections too."""
     first = await rename(sheets)
@@ -223,6 +224,7 @@ async def test_rejected_replacement_is_not_asked_about_as_a_rename(sheets: Sheet
     assert (await edit_and_sync(sheets)).held_run is None
 
 
+@pytest.mark.long
 async def test_rejection_deletes_no_address_of_a_port_that_still_has_its_row(sheets: Sheets) -> None:
     await sheets.sync()
     sheets.replace("sw1", "core1", "devices")
@@ -231,6 +233,7 @@ async def test_rejection_deletes_no_address_of_a_port_that_still_has_its_row(she
     await edit_and_sync(sheets)
 
 
+@pytest.mark.long
 async def test_one_of_several_renames_can_be_rejected(sheets: Sheets) -> None:
     await sheets.sync()
     expected = sheets.read()
@@ -407,6 +410,7 @@ async def test_sheets_that_still_have_the_old_name_after_the_approval_lose_nothi
     await assert_settled(sheets, name=name)
 
 
+@pytest.mark.long
 async def test_sheets_that_are_edited_one_by_one_make_one_request(sheets: Sheets) -> None:
     await sheets.sync()
     before = sheets.read()
@@ -476,6 +480,7 @@ async def test_approved_rename_leaves_the_edits_for_a_request_of_their_own(sheet
 # The evidence
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("cells", ["first floor,", ",SN1"], ids=["filled in", "corrected"])
 async def test_serial_number_that_was_typed_into_infrahub_does_not_hide_a_rename(sheets: Sheets, cells: str) -> None:
     sheets.config = {"on_drift": "keep"}
@@ -512,6 +517,7 @@ async def test_released_row_that_returns_under_another_name_is_asked_about_once(
         assert list_causes(await edit_and_sync(sheets, KEEP)) == ["similar key"]
 
 
+@pytest.mark.long
 async def test_serial_number_tells_a_replacement_from_a_rename_with_other_edits(sheets: Sheets) -> None:
     sheets.replace("1,sw1,,", "1,sw1,first floor,")
     await sheets.sync()
@@ -544,6 +550,7 @@ async def test_placeholder_of_a_second_source_does_not_hide_a_rename(sheets: She
     await assert_settled(sheets, name="assets")
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("old", "new"), [("sw1", "SW1"), ("fra", "Fra")], ids=["switch", "site"])
 async def test_name_in_another_case_waits_without_a_serial_number(sheets: Sheets, old: str, new: str) -> None:
     sheets.replace("SN1", "")

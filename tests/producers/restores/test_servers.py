@@ -131,6 +131,7 @@ async def test_update_times_show_a_restore(site: Installation, store: SandboxSto
     await assert_edits_are_kept(site, "ab", "new")
 
 
+@pytest.mark.long
 async def test_restore_to_the_last_listing_is_noticed(site: Installation, store: SandboxStore) -> None:
     for _ in range(2):
         await sync(site, "ab")
@@ -269,6 +270,7 @@ async def test_repair_can_be_proposed(site: Installation, store: SandboxStore) -
     await assert_edits_are_kept(site, "ab", "new")
 
 
+@pytest.mark.long
 async def test_later_plan_does_not_end_the_hold_of_a_proposed_repair(site: Installation, store: SandboxStore) -> None:
     await sync(site, "abc")
     backup = store.back_up()
@@ -351,6 +353,7 @@ async def test_hold_ends_if_there_is_nothing_to_repair(site: Installation, store
     await assert_edits_are_kept(site, "ab", "old")
 
 
+@pytest.mark.long
 async def test_write_is_not_checked_against_another_server(site: Installation, store: SandboxStore) -> None:
     write(site, "a")
     site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP))
@@ -398,6 +401,7 @@ async def test_logs_continue_at_a_new_address(site: Installation, store: Sandbox
     cli.expect(ExitCode.DONE, "verify", "--log-only", "--url", cli.sandbox.url)
 
 
+@pytest.mark.long
 async def test_links_lead_to_the_new_address(site: Installation, old_url: str) -> None:
     cli = site.cli
     cli.declare(f'aliases = ["{old_url}"]')

@@ -356,6 +356,7 @@ def test_first_ports_use_the_delimiter_of_the_source_and_survive_its_encoding(tr
     assert list_planned_cables(trial) == {"sw2:e1 <-> zürich:e1": ["e1", "e1"]}
 
 
+@pytest.mark.long
 def test_sheet_with_unknown_headings_is_left_out_and_the_documented_entry_maps_it(trial: Trial) -> None:
     trial.serve_schema(load_library())
     write_folder(trial, cables="label,tag,box,socket,uplink,uplink_socket\nC1,C1,sw1,0,sw2,1\n")
@@ -484,6 +485,7 @@ def test_cable_is_unplugged_only_if_both_cells_of_its_end_are_cleared(library: C
     assert read_cables(library).keys() == {"8", "9"}
 
 
+@pytest.mark.long
 def test_incomplete_end_in_one_cell_is_a_problem_that_keeps_its_cable(library: CommandLine) -> None:
     folder = library.folder / "inventory"
     folder.mkdir()

@@ -218,6 +218,7 @@ def test_specialist_column_is_named_until_the_update(trial: Trial, source: str) 
     assert trial.list_creates("AcmeDevice")["sw1"]["front_image"] == "a.png"
 
 
+@pytest.mark.long
 def test_column_stays_named_until_a_full_read_finds_it_empty(trial: Trial) -> None:
     server = LoggedServer("netbox")
     first, second = server.create("dcim.sites", [{"name": name, "cooling_method": ""} for name in ("ams", "fra")])

@@ -120,6 +120,7 @@ def test_add_that_cannot_be_met_is_an_error(trial: Trial) -> None:
     assert "--no-extension" in init(trial, "hosts.json", hosts, "--add", "version", "--no-extension", code=1)
 
 
+@pytest.mark.long
 @pytest.mark.usefixtures("sandbox")
 def test_sync_and_update_do_not_ask_about_other_columns(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
@@ -187,6 +188,7 @@ def test_pair_can_name_the_kind_of_the_ports_under_each_host(trial: Trial) -> No
     assert list_updating_entries(trial) == ["InterfacePhysical _parent._key _key:interface"]
 
 
+@pytest.mark.long
 def test_host_that_stops_answering_keeps_its_values(trial: Trial, sandbox: RunningSandbox, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     hosts = {name: {"facts": {"serial": name.upper(), "description": 1.5}} for name in ("sw1", "sw2", "sw3")}
@@ -320,6 +322,7 @@ def test_only_item_of_a_host_describes_it_if_it_has_its_name(trial: Trial) -> No
     assert len(trial.plan()) == 1
 
 
+@pytest.mark.long
 def test_export_without_a_converted_column_erases_nothing(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sandbox = trial.serve_kinds(kind("Device", dropdown("power_state", "powered_on")))

@@ -71,6 +71,7 @@ def save_workbook(path: Path, title: str, *names: str) -> None:
     workbook.save(path)
 
 
+@pytest.mark.long
 def test_workbooks_beside_csv_files_join_their_sync(trial: Trial) -> None:
     trial.serve_kinds(kind("Device"), kind("Site"), kind("Tenant"))
     save_workbook(trial.folder / "kit.xlsx", "Devices", "sw1")

@@ -78,6 +78,7 @@ def test_damaged_column_is_held_until_all_of_it_is_repaired(trial: Trial, sandbo
     export(["#VALUE!", *SERIALS[1:]], code=0)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name_column", "is_filtered"), [("_key", False), ("_key", True), ("hostname", False)])
 @pytest.mark.parametrize("update_only", [False, True])
 def test_broken_file_is_a_host_that_did_not_answer(

@@ -105,6 +105,7 @@ def test_name_is_not_guessed_while_the_ledger_is_unreachable(trial: Trial) -> No
     init(trial, "campus", "name\na\n", "--name", "campus")
 
 
+@pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.parametrize("options", [(), ("--create",)])
 def test_two_teams_with_files_alike_keep_their_objects(

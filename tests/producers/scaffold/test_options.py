@@ -278,6 +278,7 @@ def test_sandbox_takes_an_extension_by_the_printed_command_and_keeps_its_data(tr
     assert creates == [{"name": "sw1", "owner": "Kim"}]
 
 
+@pytest.mark.long
 def test_sandbox_prints_its_export_line_without_the_token_of_a_real_infrahub(tmp_path: Path) -> None:
     schema = tmp_path / "schema.json"
     schema.write_text(json.dumps({"nodes": [kind("Tag")], "generics": []}))

@@ -157,6 +157,7 @@ def test_update_adds_the_field_for_a_first_value_and_keeps_it_after_the_last(tri
     assert trial.list_creates("AcmeSite") == {"AMS": {"cooling_method": "liquid"}}
 
 
+@pytest.mark.long
 def test_plan_names_the_update_once_a_value_does_not_fit_its_field(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     v4, v6 = (row("ipam.ip-addresses", number, f"v{number}") for number in (4, 6))

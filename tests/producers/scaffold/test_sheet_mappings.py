@@ -57,6 +57,7 @@ def test_ten_columns_give_at_most_80_lines_and_three_short_expressions(
     assert "Nothing is new." in trial.run("init", "--update")
 
 
+@pytest.mark.long
 def test_marker_for_a_rack_puts_a_new_device_in_its_site_and_moves_no_other(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     sandbox = trial.serve_schema(load_library())
@@ -205,6 +206,7 @@ def test_added_column_gets_no_choice_for_a_value_that_was_translated_by_hand(tri
     assert statuses == {"sw1": "active", "sw2": "decommissioning", "sw3": "lent"}
 
 
+@pytest.mark.long
 def test_mapping_of_0_8_0_stays_and_its_new_column_still_omits_markers(trial: Trial) -> None:
     sandbox = trial.serve_schema(load_example_schema())
     shutil.copytree(ROOT / "tests/data/init-0.8.0", trial.folder, dirs_exist_ok=True)

@@ -91,6 +91,7 @@ def test_wholly_empty_column_gives_a_placeholder_only_to_new_objects(trial: Tria
     assert [operation.action for operation in trial.plan()] == ["create", "create"]
 
 
+@pytest.mark.long
 def test_racks_of_one_name_keep_their_sites_in_a_hierarchy_of_unique_names(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     floor = kind("Floor", relationship("parent", "AcmeSite", optional=False))
@@ -153,6 +154,7 @@ def test_filter_on_devices_duplicates_no_rack(trial: Trial, excluded: list[str],
     assert list(trial.list_creates("AcmeRack")) == ["R1"]
 
 
+@pytest.mark.long
 def test_new_type_waits_for_its_manufacturer_and_then_keeps_it(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     model = kind("DeviceType", relationship("manufacturer", "AcmeManufacturer", optional=False))
@@ -283,6 +285,7 @@ def test_folder_is_suggested_if_it_has_other_spreadsheets(trial: Trial, other: s
     assert ("`apply-ledger init inventory --source csv`" in output) == is_suggested
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("is_synced", [True, False])
 def test_later_sheet_of_sites_waits_until_the_devices_stop_creating_sites(
     trial: Trial, cli_database: Path, is_synced: bool

@@ -98,6 +98,7 @@ def test_global_namespace_is_the_default_one_unless_it_has_arrived_before(trial:
     assert {name for _, name in list_planned(trial)} == {existing[-1], "red", "blue"}
 
 
+@pytest.mark.long
 def test_cable_is_named_after_its_sorted_ends_and_followed_when_one_moves(trial: Trial, cli_database: Path) -> None:
     trial.environment["APPLY_LEDGER_DATA_DIR"] = str(cli_database)
     cable = load_inventory("netbox")["dcim.cables"][1]

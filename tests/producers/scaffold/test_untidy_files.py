@@ -88,6 +88,7 @@ def test_forecast_counts_the_values_of_items_that_no_field_reads(trial: Trial) -
     assert "with 5 of 6 values" in output
 
 
+@pytest.mark.long
 def test_empty_column_is_mapped_and_erases_no_value_of_a_person(trial: Trial) -> None:
     mtu = attribute("mtu", "Number", optional=True, default_value=1500)
     sandbox = trial.serve_kinds(kind("Device", attribute("serial", optional=True), mtu))

@@ -19,6 +19,7 @@ def set_age(path: Path, *, days: int) -> None:
     os.utime(path, (timestamp, timestamp))
 
 
+@pytest.mark.long
 async def test_old_file_is_a_problem_and_is_still_synced(sheets: Sheets) -> None:
     sheets.settings["max_age"] = "2d"
     config_file = sheets.write()

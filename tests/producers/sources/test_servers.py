@@ -63,6 +63,7 @@ def app(context: Context) -> Application:
     return Application(context)
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(("name", "objects"), [("netbox", 35), pytest.param("nautobot", 31, marks=pytest.mark.slow)])
 async def test_recording_converges_and_stores_no_token(
     app: Application, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, objects: int
