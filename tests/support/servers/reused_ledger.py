@@ -1,6 +1,7 @@
 """A ledger that one test after another has to itself, and finds empty.
 
 A new database needs new sessions, which cost more than a pass does. So the tables are emptied in place instead.
+For that, the append-only triggers do not fire with ``session_replication_role = replica``, as they do in a real ledger.
 """
 
 from typing import Any
