@@ -120,6 +120,22 @@ async def test_plan_says_which_read_was_made(source: SourceEdits, server: Logged
     assert (await source.plan(full_extract=True)).source_read_detail == "full (requested)"
 
 
+@BOTH
+async def test_rows_are_read_in_full_if_a_request_for_their_ids_is_too_large(
+    source: SourceEdits, server: LoggedServer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("producers.sources.http._compute_wait", lambda _: 0)
+    await source.plan()
+    source.edit_interface()
+    respond = server.respond
+    refusal = httpx.Response(414) if server.name == "netbox" else None
+    monkeypatch.setattr(server, "respond", lambda request: refusal if "id" in request.url.params else respond(request))
+
+    run = await source.assert_plans_agree()
+
+    assert "all of dcim.interfaces, because a request for rows by their ids failed" in run.source_read_detail
+
+
 async def test_netbox_4_2_is_read_incrementally(source: SourceEdits, server: LoggedServer) -> None:
     server.version = "4.2"
     await source.plan()
@@ -395,7 +411,7 @@ async def test_failed_read_loses_no_change(source: SourceEdits, server: LoggedSe
 
     def fail_after_interfaces(_: object) -> None:
         if "id" in server.requests[-1].url.params:
-            server.responses.append(httpx.Response(400))
+            server.responses.append(httpx.Response(403))
 
     server.edit_page = fail_after_interfaces
     with pytest.raises(SourceUnreadableError):

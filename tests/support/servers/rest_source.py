@@ -92,6 +92,8 @@ def serve_rows(state: RestServer, *, tls: bool = False, poll_interval: float = 0
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             response = state.respond(httpx.Request("GET", state.url + self.path, headers=self.headers.items()))
+            if response is None:  # Close the connection without an answer.
+                return
             self.send_response_only(response.status_code)
             for header in response.headers.items():
                 self.send_header(*header)
