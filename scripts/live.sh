@@ -12,6 +12,7 @@ set -eu
 cd "$(dirname "$0")/.."
 home=.state/infrahub
 python=.venv/bin/python
+client=${APPLY_LEDGER_TEST_CLIENT_VENV:-.venv}/bin/python # It runs the tests, with the SDK that it has.
 isolated=(bash scripts/isolate.sh .state/live)
 server=("${isolated[@]}" "$python" -m scripts.servers.infrahub)
 schema=(--schema examples/data/schema.yml)
@@ -63,20 +64,20 @@ test)
         arguments+=(--ignore tests/real_servers/contract)
     fi
     install_infrahub_sync
-    with_server "$python" -m pytest "${arguments[@]}" "$@"
+    with_server "$client" -m pytest "${arguments[@]}" "$@"
     ;;
 complete)
     bash scripts/require.sh postgresql-15
     variant=(--complete)
     schema=() # The scenario loads its own.
-    with_server "$python" -m pytest -m live tests/real_servers/live/complete/scenario.py "$@"
+    with_server "$client" -m pytest -m live tests/real_servers/live/complete/scenario.py "$@"
     ;;
 sources)
     install_source netbox
     install_source nautobot
     schema=() # The example schema conflicts with the schema library.
     [ -n "$external" ] || "${server[@]}" stop "$home"
-    with_server "$python" -m tests.real_servers.live.sources --home .state/sources "$@"
+    with_server "$client" -m tests.real_servers.live.sources --home .state/sources "$@"
     ;;
 bench)
     install_infrahub_sync

@@ -150,3 +150,20 @@ jobs:
       - uses: actions/checkout@v7
       - run: pip install uv # It fetches the older Python that Infrahub's server needs.
       - run: make live
+
+  live-newest:
+    runs-on: ubuntu-latest
+    container: python:latest
+    timeout-minutes: 150
+    env:
+      APPLY_LEDGER_TEST_INFRAHUB_VENV: /tmp/infrahub
+    steps:
+      - uses: actions/checkout@v7
+      - run: pip install uv
+      - name: Install the newest releases of Infrahub and of its SDK
+        run: |
+          uv venv --python 3.13 "$APPLY_LEDGER_TEST_INFRAHUB_VENV"
+          uv pip install --python "$APPLY_LEDGER_TEST_INFRAHUB_VENV" infrahub-server
+          make .venv/bin/.installed
+          .venv/bin/python -m pip install --upgrade infrahub-sdk
+      - run: make live

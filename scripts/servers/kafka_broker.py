@@ -219,7 +219,6 @@ class KafkaCluster:
             "transaction.state.log.replication.factor": replicas,
             "transaction.state.log.min.isr": min_in_sync,
             "group.initial.rebalance.delay.ms": "0",  # 3 s by default
-            "group.min.session.timeout.ms": "1000",  # 6 s by default
             "broker.heartbeat.interval.ms": "500",
             "broker.session.timeout.ms": "3000",  # 9 s by default
             "log.cleaner.dedupe.buffer.size": "8388608",  # 128 MiB of heap by default

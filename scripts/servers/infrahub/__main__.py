@@ -22,7 +22,7 @@ from pathlib import Path
 from filelock import FileLock, Timeout
 
 from scripts.servers.infrahub.errors import LiveServerError
-from scripts.servers.infrahub.installation import install, install_services
+from scripts.servers.infrahub.installation import find_venv, install, install_services
 from scripts.servers.infrahub.server import START_LIMIT, InfrahubServer
 
 LOCK_TIMEOUT = 600.0
@@ -91,7 +91,7 @@ def _install(home: Path, options: argparse.Namespace) -> None:
 def _start(home: Path, options: argparse.Namespace) -> None:
     _install(home, options)
     server = InfrahubServer(home)
-    if server.is_ready and server.is_complete == options.complete:
+    if server.is_ready and server.is_complete == options.complete and server.venv == find_venv(home):
         sys.stderr.write(f"live server: reusing {server.url}\n")
     else:
         server.stop()  # Clean up after an interrupted start or test.

@@ -68,12 +68,13 @@ class Commands:
     """The processes of a server without background tasks, installed in ``home`` and with its data in ``run``."""
 
     home: Path
+    venv: Path
     run: Path
     ports: Ports
 
     @property
     def _python(self) -> str:
-        return str(self.home / "venv/bin/python")
+        return str(self.venv / "bin/python")
 
     def list_stages(self) -> list[list[Process]]:
         """Return the processes in groups that start together, once the group before them is ready."""
@@ -121,7 +122,7 @@ class Commands:
             | self._prefect_variables()
             | self._infrahub_variables()
             | {
-                "PATH": f"{self.home / 'venv/bin'}:{os.environ['PATH']}",
+                "PATH": f"{self.venv / 'bin'}:{os.environ['PATH']}",
                 "PYTHONPATH": str(ROOT),
                 "DO_NOT_TRACK": "1",
             }
@@ -134,7 +135,7 @@ class Commands:
             "PREFECT_SERVER_ANALYTICS_ENABLED": "false",
             "PREFECT_UI_ENABLED": "false",
             "PREFECT_LOGGING_SERVER_LEVEL": "ERROR",
-            "PREFECT_SERVER_API_MAX_PARAMETER_SIZE": str(32 * 1024 * 1024),
+            "PREFECT_SERVER_API_MAX_PARAMETER_SIZE": "0",  # Infrahub's image has no limit either.
         }
 
     def _infrahub_variables(self) -> dict[str, str]:
@@ -147,7 +148,6 @@ class Commands:
             "INFRAHUB_INITIAL_AGENT_TOKEN": _AGENT_TOKEN,
             "INFRAHUB_SECURITY_SECRET_KEY": "327f747f-efac-42be-9e73-999f08f86b92",
             "INFRAHUB_TELEMETRY_OPTOUT": "true",
-            "INFRAHUB_API_BACKPRESSURE_ENABLED": "false",  # On a busy machine, it would answer tests with 429.
             "INFRAHUB_WORKFLOW_DRIVER": "local",
             "INFRAHUB_WORKFLOW_ADDRESS": "127.0.0.1",
             "INFRAHUB_WORKFLOW_PORT": str(self.ports.prefect),

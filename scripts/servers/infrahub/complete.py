@@ -77,7 +77,6 @@ class CompleteCommands(Commands):
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": str(self.ports.epmd),
             "GIT_CONFIG_GLOBAL": str(self.run / "gitconfig"),
-            "INFRAHUB_API_BACKPRESSURE_ENABLED": "true",
             "INFRAHUB_BROKER_ADDRESS": "127.0.0.1",
             "INFRAHUB_BROKER_PORT": str(self.ports.amqp),
             "INFRAHUB_CACHE_ADDRESS": "127.0.0.1",

@@ -16,6 +16,7 @@ from scripts.servers.infrahub.errors import LiveServerError
 HERE = Path(__file__).parent
 POM, CONSTRAINTS, PINS = HERE / "pom.xml", HERE / "constraints.txt", HERE / "pins.toml"
 PYTHON_VARIABLE = "APPLY_LEDGER_TEST_INFRAHUB_PYTHON"
+VENV_VARIABLE = "APPLY_LEDGER_TEST_INFRAHUB_VENV"
 _TAIL_LINES = 30
 
 
@@ -28,9 +29,26 @@ def install(home: Path) -> None:
     """Install missing or outdated jars and packages into ``home``, or raise ``LiveServerError``."""
     home.mkdir(parents=True, exist_ok=True)
     find_java()
+    if os.environ.get(VENV_VARIABLE):
+        _require_server(find_venv(home))
+        _install_jars(home)
+        return
     with ThreadPoolExecutor(2) as pool:
         for future in [pool.submit(_install_jars, home), pool.submit(_install_packages, home)]:
             future.result()
+
+
+def find_venv(home: Path) -> Path:
+    """Return the virtual environment that has Infrahub: the one that the user names, or else the pinned one."""
+    return Path(os.environ.get(VENV_VARIABLE) or home / "venv").resolve()
+
+
+def _require_server(venv: Path) -> None:
+    if not any(venv.glob("lib/*/site-packages/infrahub_server-*.dist-info")):
+        raise LiveServerError(
+            f"{VENV_VARIABLE} names {venv}, which is no virtual environment with infrahub-server."
+            " Install the server there, or unset the variable to use the pinned version."
+        )
 
 
 def install_services(home: Path) -> None:

@@ -16,6 +16,7 @@ import yaml
 from scripts.servers.infrahub.commands import TOKEN, Commands, Ports, Process
 from scripts.servers.infrahub.complete import CompleteCommands
 from scripts.servers.infrahub.errors import LiveServerError
+from scripts.servers.infrahub.installation import find_venv
 from scripts.servers.infrahub.managed import ManagedProcesses
 from scripts.servers.kafka_broker import free_ports
 
@@ -49,6 +50,11 @@ class InfrahubServer:
         return bool(self._processes.state.get("is_complete"))
 
     @property
+    def venv(self) -> Path:
+        """The virtual environment that it was started from."""
+        return Path(self._processes.state["venv"])
+
+    @property
     def url(self) -> str:
         """The address of the API."""
         return self._commands.ports.url
@@ -77,6 +83,7 @@ class InfrahubServer:
         self._processes = ManagedProcesses(self._run)
         self._processes.state["ports"] = asdict(Ports(*free_ports(len(fields(Ports)))))
         self._processes.state["is_complete"] = complete
+        self._processes.state["venv"] = str(find_venv(self._home))
         try:
             self._commands.write_settings()
             for stage in self._commands.list_stages():
@@ -144,7 +151,7 @@ class InfrahubServer:
         if ports is None:
             raise LiveServerError(f"no server was started in {self._home}")
         commands_class = CompleteCommands if self.is_complete else Commands
-        return commands_class(self._home, self._run, Ports(**ports))
+        return commands_class(self._home, self.venv, self._run, Ports(**ports))
 
     def _start_processes(self, *processes: Process) -> None:
         for process in processes:

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-import httpx
 import pytest
 
 from ledger.infrahub.gateway import open_gateway
@@ -12,6 +11,7 @@ from ledger.infrahub.mutations import build_client_id_query, count_objects_with_
 from ledger.infrahub.settings import InfrahubSettings
 from tests.real_servers.contract.harness.session import Session, peer, values
 from tests.real_servers.contract.harness.write_surface import create_site_and_device
+from tests.support.servers.patient_client import AsyncPatientClient
 
 pytestmark = [pytest.mark.live, pytest.mark.parametrize("server", ["real"], indirect=True)]
 
@@ -25,8 +25,7 @@ async def create_concurrently(session: Session, kind: str, inputs: Sequence[Mapp
     """Send creates in parallel over warm connections, and return how many succeeded."""
     text = f"mutation Create($data: {kind}CreateInput!) {{ {kind}Create(data: $data) {{ ok }} }}"
     bodies = [{"query": text, "variables": {"data": data}} for data in inputs]
-    headers = {"X-INFRAHUB-KEY": session.target.token}
-    async with httpx.AsyncClient(base_url=session.target.url, headers=headers, trust_env=False, timeout=120) as client:
+    async with AsyncPatientClient(session.target.url, token=session.target.token) as client:
         await asyncio.gather(*(client.get("/api/info") for _ in bodies))
         path = f"/graphql/{session.target.branch}"
         responses = await asyncio.gather(*(client.post(path, json=body) for body in bodies))

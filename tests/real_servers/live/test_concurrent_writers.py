@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Sequence
 from typing import Any
 
-import httpx
 import pytest
 
 from tests.real_servers.live.lanes import Lane, WorkerFault, create_named_tags, open_lane
@@ -12,6 +11,7 @@ from tests.real_servers.live.objects import site_update, tags
 from tests.real_servers.live.writing import LiveWriter, create
 from tests.support.servers.live_infrahub import LiveBranch
 from tests.support.servers.live_reading import BranchContent, make_object_key
+from tests.support.servers.patient_client import AsyncPatientClient
 
 pytestmark = pytest.mark.timeout(3600)
 
@@ -23,8 +23,7 @@ _LONG_HOLD = 60.0
 
 async def upsert_concurrently(branch: LiveBranch, *data: dict[str, Any]) -> list[bool]:
     """Send upserts concurrently and return the ``ok`` flag of each."""
-    headers = {"X-INFRAHUB-KEY": branch.token}
-    async with httpx.AsyncClient(base_url=branch.url, headers=headers, trust_env=False, timeout=60) as client:
+    async with AsyncPatientClient(branch.url, token=branch.token) as client:
         bodies = [{"query": _UPSERT, "variables": {"data": item}} for item in data]
         responses = await asyncio.gather(*(client.post(f"/graphql/{branch.name}", json=body) for body in bodies))
     return [response.json()["data"]["LocationSiteUpsert"]["ok"] for response in responses]

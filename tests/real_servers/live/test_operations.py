@@ -4,6 +4,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError, StaleDestinationIdError
+from ledger.infrahub.versions import parse_series
 from ledger.plan.model import PlannedOperation
 from tests.real_servers.live.objects import delete_node, put_cable_ends, put_device, put_tags, site, site_update, tags
 from tests.real_servers.live.surface import LiveSurface, live_surface
@@ -179,7 +180,9 @@ async def test_constraint_keyed_kind_is_created_once_with_derived_id(live: LiveS
     async with live_surface(live.branch, relay, run_id="20261129T1200-ffffffff") as other:
         with pytest.raises(OutcomeUnknownError, match="uniqueness") as caught:
             await other.apply(operations[2])
-    assert (caught.value.http_status, caught.value.server_code) == (200, "UNDEFINED_ERROR")
+    has_code = parse_series(live.branch.infrahub.fetch_version()) >= (1, 12)
+    assert caught.value.http_status == 200
+    assert caught.value.server_code == ("UNIQUENESS_VIOLATION" if has_code else "UNDEFINED_ERROR")
     assert live.count("DcimInterfaceTemplate") == 1
 
 

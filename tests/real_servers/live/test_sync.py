@@ -1,12 +1,11 @@
 """A sync of real example data to a real Infrahub, from the command line to the stored objects."""
 
-import tomllib
+import os
 from pathlib import Path
 
-import httpx
 import pytest
 
-from scripts.servers.infrahub.installation import PINS
+from scripts.servers.infrahub.installation import VENV_VARIABLE, read_pins
 from tests.real_servers.live.comparison import (
     NO_CHANGES,
     apply,
@@ -24,9 +23,12 @@ pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 """The whole library takes half an hour. Server and client timeouts catch hangs sooner."""
 
 
-def test_server_version_matches_pin(live_infrahub: LiveInfrahub) -> None:
-    version = httpx.get(f"{live_infrahub.url}/api/info", trust_env=False).json()["version"]
-    assert f"infrahub-server=={version}" in tomllib.loads(PINS.read_text(encoding="utf-8"))["packages"]
+def test_server_has_the_version_that_was_asked_for(live_infrahub: LiveInfrahub) -> None:
+    version = live_infrahub.fetch_version()
+    if venv := os.environ.get(VENV_VARIABLE):
+        assert any(Path(venv).glob(f"lib/*/site-packages/infrahub_server-{version}.dist-info"))
+    else:
+        assert f"infrahub-server=={version}" in read_pins()["packages"]
 
 
 @pytest.mark.rules("P17", "P19", "P20", "P59", "H30", "G3", "G6")

@@ -12,7 +12,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from scripts.servers.kafka_broker import free_ports
 from tests.support.harness.cli import CommandLine
-from tests.support.servers.live_infrahub import TLS_CONTEXT
+from tests.support.servers.patient_client import TLS_CONTEXT
 
 
 @dataclass(frozen=True)

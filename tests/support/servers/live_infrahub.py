@@ -1,8 +1,6 @@
 """Access to the Infrahub server and branches that live tests use."""
 
 import os
-import ssl
-import time
 import uuid
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -11,11 +9,10 @@ from typing import Any
 
 import httpx
 
+from tests.support.servers.patient_client import PatientClient
+
 ADDRESS, TOKEN, HOME = (f"APPLY_LEDGER_TEST_INFRAHUB_{name}" for name in ("ADDRESS", "TOKEN", "HOME"))
 """Deliberately not ``INFRAHUB_ADDRESS``, which may point to a production server."""
-
-TLS_CONTEXT = ssl.create_default_context()
-"""Shared by all clients, because loading the certificates costs more than a request."""
 
 _CREATE = """mutation($name: String!) {
   BranchCreate(wait_until_completion: true, data: {name: $name, sync_with_git: false}) { ok }
@@ -34,19 +31,14 @@ class LiveInfrahub:
     """Whether the server was started for these tests and ends with them."""
 
     def post(self, query: str, variables: dict[str, Any] | None = None, *, branch: str = "main") -> httpx.Response:
-        """Send a GraphQL request, retrying while the server sheds load."""
-        while True:
-            response = httpx.post(
-                f"{self.url}/graphql/{branch}",
-                json={"query": query, "variables": variables or {}},
-                headers={"X-INFRAHUB-KEY": self.token},
-                trust_env=False,
-                timeout=120,
-                verify=TLS_CONTEXT,
-            )
-            if response.headers.get("x-infrahub-admission") != "shed":
-                return response
-            time.sleep(float(response.headers.get("retry-after", "1")))  # Bounded by the test timeout.
+        """Send a GraphQL request."""
+        with PatientClient(self.url, token=self.token) as client:
+            return client.post(f"/graphql/{branch}", json={"query": query, "variables": variables or {}})
+
+    def fetch_version(self) -> str:
+        """Return the server's version, such as ``1.12.7``."""
+        with PatientClient(self.url, token=self.token) as client:
+            return client.get("/api/info").raise_for_status().json()["version"]
 
     def query(self, query: str, variables: dict[str, Any] | None = None, *, branch: str = "main") -> Any:
         """Return the ``data`` of a request that must succeed."""
@@ -71,7 +63,7 @@ class LiveInfrahub:
         """Yield the API token of a temporary account."""
         password = "a-password-of-the-tests-1"
         with self.create_temporary("CoreAccount", name={"value": name}, password={"value": password}, **data):
-            with httpx.Client(base_url=self.url, trust_env=False, timeout=60, verify=TLS_CONTEXT) as client:
+            with PatientClient(self.url) as client:
                 session = client.post("/api/auth/login", json={"username": name, "password": password}).json()
                 headers = {"authorization": f"Bearer {session['access_token']}"}
                 response = client.post("/graphql/main", json={"query": _NEW_TOKEN}, headers=headers).json()
@@ -111,16 +103,9 @@ class LiveBranch:
 
     def call_api(self, path: str, body: Any = None) -> Any:
         """Return the answer of the REST API to a request for this branch that must succeed."""
-        response = httpx.request(
-            "GET" if body is None else "POST",
-            f"{self.url}/api/{path}",
-            params={"branch": self.name},
-            json=body,
-            headers={"X-INFRAHUB-KEY": self.token},
-            trust_env=False,
-            timeout=900,
-            verify=TLS_CONTEXT,
-        )
+        method = "GET" if body is None else "POST"
+        with PatientClient(self.url, token=self.token, timeout=900) as client:
+            response = client.request(method, f"/api/{path}", params={"branch": self.name}, json=body)
         assert response.is_success, response.text
         return response.json()
 

@@ -7,6 +7,7 @@ import httpx
 import yaml
 
 from scripts.paths import ROOT
+from tests.support.servers.patient_client import PatientClient
 
 PROBE_FILE = ROOT / "tests/data/probe-kinds/declared.yml"
 SERVED_FILE = ROOT / "tests/data/probe-kinds/served.json"
@@ -90,4 +91,4 @@ def sort_fields(value: Any) -> Any:
 
 
 def _client(url: str, token: str) -> httpx.Client:
-    return httpx.Client(base_url=url, headers={"X-INFRAHUB-KEY": token}, trust_env=False, timeout=_LOAD_SECONDS)
+    return PatientClient(url, token=token, timeout=_LOAD_SECONDS)

@@ -15,7 +15,7 @@ import httpx
 
 from tests.real_servers.contract.harness.cleanup import CreatedResources
 from tests.real_servers.contract.harness.normalization import Placeholders, normalize_transcript
-from tests.support.servers.live_infrahub import TLS_CONTEXT
+from tests.support.servers.patient_client import PatientClient
 
 _SECONDS = 300.0
 _HEADERS = ("retry-after", "x-infrahub-admission")
@@ -93,7 +93,7 @@ class Session:
         self._http = self._client()
 
     def _client(self) -> httpx.Client:
-        return httpx.Client(base_url=self.target.url, trust_env=False, timeout=_SECONDS, verify=TLS_CONTEXT)
+        return PatientClient(self.target.url, timeout=_SECONDS)
 
     def close(self) -> None:
         """Close the connections."""

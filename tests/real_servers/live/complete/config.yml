@@ -29,6 +29,7 @@ schema_mapping:
       - {field: name, operation: is_not_empty}
     fields:
       - {name: name, mapping: name}
+      - {name: description, mapping: description}
       - {name: location, mapping: rack, reference: LocationRack}
 
   - name: InterfacePhysical

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -18,11 +18,13 @@ import pytest
 import yaml
 from tenacity import Retrying, retry_if_result, stop_after_delay, wait_fixed
 
+from ledger.infrahub.versions import parse_series
 from scripts.paths import ROOT
 from scripts.servers.infrahub.server import InfrahubServer
 from tests.support.harness.live_program import LiveProgram
 from tests.support.permissions import parse_permission, read_documented_role
 from tests.support.servers.live_infrahub import HOME, LiveBranch, LiveInfrahub
+from tests.support.servers.patient_client import PatientClient
 
 pytestmark = [pytest.mark.live, pytest.mark.timeout(3600)]
 
@@ -32,6 +34,7 @@ DEMO_DATA = ROOT / "examples/data/netbox-demo-data/day1"
 ROLES = ("Planning", "Direct writes", "Proposals")
 SITES = ("dm-akron", "dm-albany", "dm-buffalo")
 ROUTERS = ["dmi01-akron-rtr01", "dmi01-albany-rtr01", "dmi01-buffalo-rtr01"]
+RUN_GENERATOR = "mutation($id: String!) { CoreGeneratorDefinitionRun(data: {id: $id}) { ok } }"
 SETTINGS = """
 [writer]
 request_timeout = 180
@@ -65,6 +68,7 @@ def test_team_retires_a_site_with_the_documented_accounts(
         delete_what_the_merge_left(team)
         revert_the_retirement(team, run_id)
         rename_the_kind_of_racks(team)
+        keep_a_generated_value(team)
         team.run("Planning", "verify")
 
 
@@ -96,9 +100,8 @@ def render_configurations(team: AutomationTeam) -> None:
     create(team.server, "CoreStandardGroup", {"name": "routers"}, members=routers)
     create(team.server, "CoreReadOnlyRepository", {"name": "network", "location": str(repository), "ref": "main"})
     wait_until(lambda: team.list_targets("CoreArtifact") == ROUTERS)
-    wait_until(lambda: team.list_names("CoreGeneratorDefinition") == ["monitoring"])
-    [generator] = team.read("CoreGeneratorDefinition")
-    team.server.query("mutation($id: String!) { CoreGeneratorDefinitionRun(data: {id: $id}) { ok } }", generator)
+    wait_until(lambda: team.list_names("CoreGeneratorDefinition") == ["describing", "monitoring"])
+    team.server.query(RUN_GENERATOR, {"id": team.find_id("CoreGeneratorDefinition", "monitoring")})
     wait_until(lambda: team.list_targets("CoreGeneratorInstance") == ROUTERS)
 
     artifact = team.read("CoreArtifact")[0]
@@ -166,6 +169,26 @@ def rename_the_kind_of_racks(team: AutomationTeam) -> None:
     assert team.run("Planning", "history", "LocationCabinet", rack["id"])
 
 
+def keep_a_generated_value(team: AutomationTeam) -> None:
+    """Check that a generator's value is a manual edit, even if Infrahub credits it to the account of the sync."""
+    team.export(*SITES, description="from NetBox")
+    team.run("Direct writes", "sync", "--yes")
+    as_the_sync = replace(team.server, token=team.tokens["Direct writes"])
+    as_the_sync.query(RUN_GENERATOR, {"id": team.find_id("CoreGeneratorDefinition", "describing")})
+    wait_until(lambda: team.list_described("generated") == ROUTERS)
+    wait_for_tasks()
+
+    assert team.run("Direct writes", "sync", "--yes")["plan"]["counts"]["update"] == 0
+    edits = [edit for edit in team.run("Planning", "drift") if edit["field"] == "description"]
+    assert sorted(edit["name"] for edit in edits) == ROUTERS
+    if parse_series(team.server.fetch_version()) >= (1, 12):
+        assert {edit["edit_author"]["account"] for edit in edits} == {"Direct writes"}
+
+    team.export(*SITES, description="changed in NetBox")
+    team.run("Direct writes", "sync", "--yes", code=7)
+    assert team.list_described("generated") == ROUTERS
+
+
 @dataclass(frozen=True)
 class AutomationTeam:
     """A server as its administrator sees it, and a folder from which apply-ledger runs with the token of a role."""
@@ -179,13 +202,13 @@ class AutomationTeam:
         """Write the settings."""
         (self.folder / "apply-ledger.toml").write_text(SETTINGS.format(url=self.server.url, deliver=deliver))
 
-    def export(self, *sites: str) -> None:
-        """Write the rows of some sites of NetBox's demo data."""
+    def export(self, *sites: str, description: str = "") -> None:
+        """Write the rows of some sites of NetBox's demo data, all with the same description."""
         (self.folder / "export").mkdir(exist_ok=True)
         for table in ("sites", "racks", "devices", "interfaces"):
-            lines = (DEMO_DATA / f"dcim.{table}.jsonl").read_text().splitlines(keepends=True)
-            selected = [line for line in lines if json.loads(line)["key"][0] in sites]
-            (self.folder / "export" / f"dcim.{table}.jsonl").write_text("".join(selected))
+            rows = map(json.loads, (DEMO_DATA / f"dcim.{table}.jsonl").read_text().splitlines())
+            lines = [json.dumps(row | {"description": description}) for row in rows if row["key"][0] in sites]
+            (self.folder / "export" / f"dcim.{table}.jsonl").write_text("\n".join(lines))
 
     def get_program(self, role: str, **variables: str) -> LiveProgram:
         """Return the command line with the account of a role."""
@@ -203,8 +226,7 @@ class AutomationTeam:
 
     def request(self, method: str, path: str, body: Any = None) -> httpx.Response:
         """Send a request to the REST API, which must succeed."""
-        headers = {"X-INFRAHUB-KEY": self.server.token}
-        with httpx.Client(base_url=self.server.url, headers=headers, trust_env=False, timeout=1200) as client:
+        with PatientClient(self.server.url, token=self.server.token, timeout=1200) as client:
             response = client.request(method, path, json=body)
         assert response.is_success, response.text
         return response
@@ -223,6 +245,16 @@ class AutomationTeam:
     def list_names(self, kind: str) -> list[str]:
         """Return the sorted names of the objects of a kind."""
         return sorted(node["name"]["value"] for node in self.read(kind, "name { value }"))
+
+    def find_id(self, kind: str, name: str) -> str:
+        """Return the id of the object with a name."""
+        [node_id] = [node["id"] for node in self.read(kind, "name { value }") if node["name"]["value"] == name]
+        return node_id
+
+    def list_described(self, description: str) -> list[str]:
+        """Return the sorted names of the devices that have a description."""
+        devices = self.read("DcimDevice", "name { value } description { value }")
+        return sorted(device["name"]["value"] for device in devices if device["description"]["value"] == description)
 
     def list_targets(self, kind: str) -> list[str]:
         """Return the sorted names of the objects that have a finished artifact or generator instance."""

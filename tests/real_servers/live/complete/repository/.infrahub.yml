@@ -19,3 +19,11 @@ generator_definitions:
     query: device
     parameters: {name: name__value}
     targets: routers
+  - name: describing
+    file_path: describing.py
+    class_name: DescribingGenerator
+    query: device
+    parameters: {name: name__value}
+    targets: routers
+    execute_in_proposed_change: false
+    execute_after_merge: false
