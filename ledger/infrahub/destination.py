@@ -39,6 +39,7 @@ from ledger.infrahub.errors import (
 from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.mutations import Mutation, Peers
 from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, NodeReader
+from ledger.infrahub.number_pools import NumberPools, UnsafeNumber, list_number_writes
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify, suggest_next_action
@@ -105,6 +106,7 @@ class InfrahubWriteSurface(PlannedWriteDestination):
         self._run_id = run_id
         self._lineage = lineage
         self._reader = InfrahubReader(gateway, schema=schema)
+        self._pools = NumberPools(gateway, schema)
 
     def new_peer_resolver(self) -> InfrahubPeerResolver:
         """Create an empty resolver for one apply."""
@@ -119,15 +121,16 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             for item in operation.cascade:
                 peers.remember(item.kind, {NODE_ID: item.id}, item.id)
             await self._delete(operation, operation.cascade)
+            self._pools.note_write(operation.kind)
             return operation.target
 
         operation = _omit_unchanged(operation)
         resolved = await _resolve_peers(operation, peers)
         _warn_about_null_peers(operation, kind)
         mutation = self._build_mutation(operation, kind, resolved)
-        if numbers := await self._list_numbers_to_detach(operation, kind):
-            mutation = mutations.detach_from_pools(mutation, numbers)
+        mutation = await self._keep_pools_in_step(operation, mutation)
         node_id = await self._write(operation, kind, mutation)
+        self._pools.note_write(operation.kind)
         peers.remember(operation.kind, operation.identity, node_id)
         return node_id
 
@@ -153,19 +156,18 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             return mutation
         return mutations.add_lineage(mutation, self._lineage, operation, resolved)
 
-    async def _list_numbers_to_detach(self, operation: PlannedOperation, kind: Kind) -> list[str]:
-        """Return the numbers that an update clears on the default branch.
-
-        Detaching acts on all branches at once. From another branch, it would free a number that is still in use.
-        """
-        numbers = mutations.list_cleared_numbers(kind, operation.payload or {})
-        if operation.action != "update" or not numbers:
-            return []
+    async def _keep_pools_in_step(self, operation: PlannedOperation, mutation: Mutation) -> Mutation:
+        """Return the mutation with the pool of each number that it must attach or detach."""
         try:
-            is_default_branch = await self._reader.is_default_branch()
+            verdicts = await self._pools.judge(list_number_writes(self._schema, operation))
         except DestinationReadError as error:
             raise self._build_unsent_error(operation, error) from None
-        return numbers if is_default_branch else []
+        for write, verdict in verdicts.items():
+            if isinstance(verdict, UnsafeNumber):
+                message = f"Could not {operation.action} {self._format(operation)}: {verdict.reason}."
+                raise ProvenUnwrittenError(message, next_action=verdict.next_action)
+            mutation = mutations.set_pool(mutation, write.attribute, verdict.pool_id)
+        return mutation
 
     async def _write(self, operation: PlannedOperation, kind: Kind, mutation: Mutation) -> str:
         """Send a create or an update, and return the confirmed node id."""

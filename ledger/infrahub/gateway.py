@@ -275,7 +275,7 @@ class InfrahubGateway:
     ) -> None:
         self.settings = settings
         self.transport = transport
-        self._graphql_url = httpx.URL(f"{settings.url}/graphql/{quote(settings.branch, safe='')}")
+        self._graphql_url = self._build_graphql_url(settings.branch)
         self._retry_timeout = retry_timeout
         self._guard = guard
         self._sdk: SdkClient | None = None
@@ -295,21 +295,24 @@ class InfrahubGateway:
             return failure.exchange
         return Exchange(RequestEnd.RESPONDED, status=200, body=ResponseBody(Shape.DATA, data))
 
-    async def read(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Send a query and return its ``data``, or raise ``FailedExchange``."""
+    async def read(self, query: str, variables: Mapping[str, Any], *, branch: str | None = None) -> Mapping[str, Any]:
+        """Send a query and return its ``data``, or raise ``FailedExchange``. ``branch`` may name another branch."""
         if not is_query(query):
             raise ValueError("read() cannot send a document that may write")
-        return await self._retry_read(lambda: self._send_query(query, variables))
+        url = self._graphql_url if branch is None else self._build_graphql_url(branch)
+        return await self._retry_read(lambda: self._send_query(url, query, variables))
 
     @asynccontextmanager
-    async def fetch(self, query: str, variables: Mapping[str, Any], subject: str) -> AsyncIterator[Mapping[str, Any]]:
+    async def fetch(
+        self, query: str, variables: Mapping[str, Any], subject: str, *, branch: str | None = None
+    ) -> AsyncIterator[Mapping[str, Any]]:
         """Send a query, and yield its ``data`` to a block that parses it.
 
         Raises:
             DestinationReadError: The request fails, or the block fails on malformed data. It names ``subject``.
         """
         with self._reading(subject):
-            data = await self.read(query, variables)
+            data = await self.read(query, variables, branch=branch)
         with self.parsing(subject):
             yield data
 
@@ -338,13 +341,16 @@ class InfrahubGateway:
             self._sdk = SdkClient(self.settings, self.transport)
         return self._sdk
 
-    async def _send_query(self, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
+    async def _send_query(self, url: httpx.URL, query: str, variables: Mapping[str, Any]) -> Mapping[str, Any]:
         payload: dict[str, Any] = {"query": query}
         if variables:
             payload["variables"] = dict(variables)
-        body = await self.transport.send("POST", self._graphql_url, self._build_headers(), payload)
+        body = await self.transport.send("POST", url, self._build_headers(), payload)
         data: Mapping[str, Any] = body.data
         return data
+
+    def _build_graphql_url(self, branch: str) -> httpx.URL:
+        return httpx.URL(f"{self.settings.url}/graphql/{quote(branch, safe='')}")
 
     def _build_headers(self) -> dict[str, str]:
         token = self.settings.token

@@ -5,7 +5,7 @@ therefore cache the parsed mutation, and a value cannot inject GraphQL syntax.
 """
 
 import uuid
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Any, Literal
 
@@ -79,24 +79,10 @@ def build_upsert(
     return Mutation(build_mutation_document(kind.kind, form), {"data": data}, expected)
 
 
-def list_cleared_numbers(kind: Kind, payload: Mapping[str, Any]) -> list[str]:
-    """Return the attributes that a payload empties or resets, and that a number pool could track."""
-    names = []
-    for name, value in payload.items():
-        attribute = kind.attributes.get(name)
-        if value is None and attribute is not None and attribute.kind == "Number":
-            names.append(name)
-    return names
-
-
-def detach_from_pools(mutation: Mutation, names: Sequence[str]) -> Mutation:
-    """Return an update that also detaches these numbers from any pool that tracks them.
-
-    Otherwise Infrahub 1.12 refuses to empty or reset such a number. Earlier versions accept the key, and ignore it.
-    """
+def set_pool(mutation: Mutation, attribute: str, pool_id: str | None) -> Mutation:
+    """Return a write that also attaches its number to a pool or, without ``pool_id``, detaches it."""
     data = dict(mutation.variables["data"])
-    for name in names:
-        data[name] = data[name] | {"from_pool": None}
+    data[attribute] = data[attribute] | {"from_pool": None if pool_id is None else {"id": pool_id}}
     return replace(mutation, variables={"data": data})
 
 

@@ -15,6 +15,7 @@ from producers.planner.match.missing_nodes import depends_on_default_branch
 from producers.planner.model import PlanningContext
 from producers.planner.pipeline import DecidedPlan
 from producers.planner.result import MAX_EDITS, Footprint
+from producers.planner.writes.number_pools import depends_on_number_pool
 
 
 def build_footprint(
@@ -25,8 +26,10 @@ def build_footprint(
     Return None if the next pass must plan in any case. This happens if the effect of the safe changes cannot be
     predicted, or if only a new plan can show that a problem has ended.
     """
-    if any(depends_on_default_branch(problem) for problem in decided.problems):  # A pass watches only its own branch.
-        return None
+    for problem in decided.problems:
+        # A pass watches neither the other branches nor the number pools.
+        if depends_on_default_branch(problem) or depends_on_number_pool(problem):
+            return None
 
     open_nodes = _list_requested_nodes(context.ledger.decisions)
     safe_changes: list[Change] = []

@@ -130,7 +130,19 @@ async def test_write_that_never_ran_is_retried(never_ran: ScriptedResponse) -> N
 @pytest.mark.rules("G5", "P127", "P129")
 @pytest.mark.parametrize(
     "failure",
-    [text("slow down", 429), text("broken", 500), text("", 307), httpx.ReadTimeout("late"), httpx.DecodingError("")],
+    [
+        text("slow down", 429),
+        text("broken", 500),
+        text("", 307),
+        httpx.ReadTimeout("late"),
+        httpx.DecodingError(""),
+        # The SDK can retry these by itself.
+        text("unavailable", 503),
+        text('{"errors": [{"message": "Expired Signature", "extensions": {"code": "TOKEN_EXPIRED"}}]}', 401),
+        graphql(
+            {"errors": [{"message": "no database", "extensions": {"code": "UNDEFINED_ERROR", "http_status": 503}}]}
+        ),
+    ],
     ids=repr,
 )
 async def test_write_that_may_have_run_is_not_retried(failure: ScriptedResponse) -> None:
