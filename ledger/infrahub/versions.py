@@ -11,7 +11,7 @@ from ledger.core.text import shorten_text
 from ledger.plan.describe import escape_name
 
 OLDEST_SERIES = (1, 10)
-NEWEST_TESTED_SERIES = (1, 11)
+NEWEST_TESTED_SERIES = (1, 12)
 
 _SERIES = re.compile(r"(\d{1,9})\.(\d{1,9})")
 

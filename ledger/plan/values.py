@@ -150,8 +150,8 @@ def _parse_instant(value: Any) -> tuple[datetime, str] | None:
 MAX_TEXT_BYTES = 4092
 """The maximum UTF-8 size of indexed text. Longer text needs a TextArea attribute."""
 
-NUMBER_RANGE = (-(2**63), 2**63 - 1)
-"""The destination's database stores numbers as signed 64-bit integers."""
+NUMBER_RANGE = (1 - 2**63, 2**63 - 1)
+"""The destination's database stores numbers as signed 64-bit integers. Infrahub 1.12 refuses the smallest of them."""
 
 NULL_TEXT = "NULL"
 """Infrahub's internal representation of null. As a value, it reads back as null and breaks merges."""
@@ -264,7 +264,7 @@ def _check_number(attribute: Attribute, value: Any) -> list[ValueProblem]:
     low, high = NUMBER_RANGE
     problems = []
     if not low <= value <= high:
-        return [ValueProblem("a number that fits in 64 bits (-2^63 to 2^63-1)", _format_number(value))]
+        return [ValueProblem("a number that fits in 64 bits (-2^63+1 to 2^63-1)", _format_number(value))]
     if attribute.min_value is not None and value < attribute.min_value:
         problems.append(ValueProblem(f"at least {attribute.min_value}", _format_number(value)))
     if attribute.max_value is not None and value > attribute.max_value:

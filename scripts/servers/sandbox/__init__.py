@@ -1,6 +1,6 @@
 """An in-memory Infrahub for demos and tests.
 
-The sandbox is generated from a schema document (the response of ``GET /api/schema``). It imitates Infrahub 1.11,
+The sandbox is generated from a schema document (the response of ``GET /api/schema``). It imitates Infrahub 1.12,
 including its error messages, codes and quirks. The contract tests compare it with a real server.
 
 Simulated:
@@ -13,11 +13,12 @@ Simulated:
 * A token with all permissions, a token without a role, and anonymous reads.
 * Validation, normalization, defaults, uniqueness, cascading deletes and the IP prefix tree.
 * The values and links that a new object gets from its template.
+* Number pools, if the schema has their kinds.
 * Races between writes, if a fault holds one ``amid-write``. Otherwise writes run one at a time.
 
-Not simulated: diffs, reads of past states, RelationshipAdd and RelationshipRemove, accounts and roles, resource pools,
-what profiles supply, the components of templates, computed attributes other than those of prefixes, custom ordering,
-events, webhooks, tasks and persistence.
+Not simulated: diffs, reads of past states, RelationshipAdd and RelationshipRemove, accounts and roles, pools of
+addresses and prefixes, what profiles supply, the components of templates, computed attributes other than those of
+prefixes, custom ordering, events, webhooks, tasks and persistence.
 
 :class:`SandboxFaults` injects faults into selected requests, and :class:`Journal` records every mutation received. Both
 are also available over HTTP under ``/sandbox``.

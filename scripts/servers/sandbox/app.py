@@ -26,7 +26,7 @@ from scripts.servers.sandbox.model.model import SchemaModel, read_model
 from scripts.servers.sandbox.responses import TransportMiddleware
 from scripts.servers.sandbox.store.store import DEFAULT_BRANCH, SandboxStore, utc_now
 
-VERSION = "1.11.9"
+VERSION = "1.12.7"
 """The Infrahub version that the sandbox imitates and reports."""
 
 

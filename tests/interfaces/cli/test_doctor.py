@@ -171,7 +171,12 @@ def test_missing_permission_to_delete_fails_only_a_sync_that_prunes(
 
 @pytest.mark.parametrize(
     ("version", "code", "text"),
-    [("1.12.0", 0, "not been tested"), ("1.10.0", 0, "is supported"), ("1.9.9", 1, "not supported")],
+    [
+        ("1.13.0", 0, "not been tested"),
+        ("1.12.7", 0, "is supported"),
+        ("1.10.0", 0, "is supported"),
+        ("1.9.9", 1, "not supported"),
+    ],
 )
 def test_other_version_is_reported(
     cli: CommandLine, monkeypatch: pytest.MonkeyPatch, version: str, code: int, text: str

@@ -209,7 +209,7 @@ class TestKnownKind:
 
 
 class TestNumbers:
-    @pytest.mark.parametrize("value", [0, -5, 389, 2**63 - 1, -(2**63)])
+    @pytest.mark.parametrize("value", [0, -5, 389, 2**63 - 1, 1 - 2**63])
     def test_64_bit_integers_are_accepted(self, value: int) -> None:
         assert value_fault("Number", value) == ""
 
@@ -217,7 +217,7 @@ class TestNumbers:
     def test_non_integers_are_rejected(self, value: Any) -> None:
         assert "a whole number" in value_fault("Number", value)
 
-    @pytest.mark.parametrize("value", [2**63, -(2**63) - 1])
+    @pytest.mark.parametrize("value", [2**63, -(2**63), -(2**63) - 1])
     def test_numbers_beyond_64_bits_are_refused(self, value: int) -> None:
         assert "64 bits" in value_fault("Number", value)
 

@@ -3,17 +3,17 @@
 import json
 from collections.abc import Iterator
 
-import httpx
 import pytest
 
+from ledger.infrahub.versions import parse_series
 from tests.real_servers.contract.harness.catalog import CASES
 from tests.real_servers.contract.harness.comparison import find_differences, find_obsolete, find_unexpected
 from tests.real_servers.contract.harness.default_branch import require_main_opt_in
 from tests.real_servers.contract.harness.recording import (
     Transcript,
+    get_recording_file,
     open_target,
     read_recording,
-    recorded_version,
     run_case,
 )
 from tests.real_servers.contract.harness.session import Target
@@ -68,16 +68,25 @@ def real_target(live_infrahub: LiveInfrahub) -> Iterator[Target]:
         yield target
 
 
+@pytest.fixture(scope="module")
+def real_responses(live_infrahub: LiveInfrahub) -> dict[str, Transcript]:
+    return read_recording(parse_series(live_infrahub.fetch_version()))
+
+
 @pytest.mark.live
 @pytest.mark.timeout(600)  # A merge takes ten seconds on an idle machine, and minutes on a busy one.
 @pytest.mark.parametrize("name", CASES)
-def test_server_matches_recording(name: str, real_target: Target, responses: dict[str, Transcript]) -> None:
-    result = find_differences(name, run_case(real_target, CASES[name]), responses[name])
+def test_server_matches_recording(name: str, real_target: Target, real_responses: dict[str, Transcript]) -> None:
+    result = find_differences(name, run_case(real_target, CASES[name]), real_responses[name])
     assert [str(item) for item in result] == [], "the recording (labelled as sandbox) is out of date"
 
 
 @pytest.mark.live
-def test_server_has_the_recorded_version_and_schema(real_target: Target) -> None:
-    assert httpx.get(f"{real_target.url}/api/info", trust_env=False).json()["version"] == recorded_version()
+def test_series_of_the_server_has_a_recording(live_infrahub: LiveInfrahub) -> None:
+    assert get_recording_file(parse_series(live_infrahub.fetch_version())).exists()
+
+
+@pytest.mark.live
+def test_server_has_the_recorded_schema(real_target: Target) -> None:
     served = fetch_probe_kinds(real_target.url, real_target.token)
     assert sort_fields(served) == sort_fields(json.loads(SERVED_FILE.read_text(encoding="utf-8")))

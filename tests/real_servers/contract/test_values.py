@@ -1,4 +1,4 @@
-"""The planner's validation and normalization, compared with what a real server stored."""
+"""The planner's validation and normalization, compared with what the tested series of Infrahub have stored."""
 
 import json
 from typing import Any
@@ -31,8 +31,8 @@ STRICTER = {
 
 
 @pytest.fixture(scope="module")
-def responses() -> dict[str, Transcript]:
-    return read_recording()
+def recordings() -> list[dict[str, Transcript]]:
+    return [read_recording((1, 11)), read_recording((1, 12))]
 
 
 def check_as_planner(field: str, value: Any) -> tuple[list[str], Any]:
@@ -47,18 +47,21 @@ def check_as_planner(field: str, value: Any) -> tuple[list[str], Any]:
 
 @pytest.mark.rules("G6", "P70")
 @pytest.mark.parametrize(("field", "label"), SENT, ids=lambda part: part)
-def test_accepted_value_is_stored_in_normal_form(field: str, label: str, responses: dict[str, Transcript]) -> None:
+def test_accepted_value_is_stored_in_normal_form(
+    field: str, label: str, recordings: list[dict[str, Transcript]]
+) -> None:
     faults, form = check_as_planner(field, VALUES[field][label])
-    recorded = responses[f"value-{field}/{label}"]
-    refused = "errors" in recorded[0]["answer"]
+    transcripts = [recording[f"value-{field}/{label}"] for recording in recordings]
+    refusals = [recorded[0]["answer"]["errors"] for recorded in transcripts if "errors" in recorded[0]["answer"]]
     listed = any(f"{field}/{label}" in values for values in STRICTER.values())
     if faults:
-        assert refused or listed, f"rejected, but the server accepts it: {faults}"
+        assert refusals or listed, f"rejected, but every server accepts it: {faults}"
     else:
-        assert not refused, f"accepted, but the server refuses it: {recorded[0]['answer']['errors']}"
+        assert not refusals, f"accepted, but a server refuses it: {refusals}"
         assert not listed, "listed as rejected, but accepted"
-        stored = recorded[1]["answer"]["data"]["ProbeValue"]["edges"][0]["node"][field]["value"]
-        assert json.dumps(stored, sort_keys=True) == json.dumps(form, sort_keys=True)
+        for recorded in transcripts:
+            stored = recorded[1]["answer"]["data"]["ProbeValue"]["edges"][0]["node"][field]["value"]
+            assert json.dumps(stored, sort_keys=True) == json.dumps(form, sort_keys=True)
 
 
 def test_stricter_list_has_no_stale_entries() -> None:

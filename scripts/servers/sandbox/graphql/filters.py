@@ -6,6 +6,7 @@ from typing import Any
 from scripts.servers.sandbox.model.branch import BranchStore
 from scripts.servers.sandbox.model.model import KindModel, RelationshipEnd
 from scripts.servers.sandbox.model.records import Node
+from scripts.servers.sandbox.model.values import normalize_filter
 
 Matches = dict[str, Node]
 
@@ -95,8 +96,9 @@ def _filter_by_attribute(
             nodes = branch.by_kind[kind].values()
             selected |= {node.id: node for node in nodes if (node.values.get(attribute) is None) is value}
         else:
+            definition = branch.model.kinds[kind].attributes[attribute]
             for candidate in value if operator == "values" else (value,):
-                selected |= branch.find_by_value(kind, attribute, candidate)
+                selected |= branch.find_by_value(kind, attribute, normalize_filter(definition, candidate))
     return selected
 
 

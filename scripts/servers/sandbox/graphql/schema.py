@@ -1,6 +1,6 @@
 """The sandbox's GraphQL schema, generated from a schema document.
 
-Type and field names match Infrahub 1.11, so that both accept the same documents for the simulated features. The types
+Type and field names match Infrahub 1.12, so that both accept the same documents for the simulated features. The types
 have no resolvers, because ``execution`` runs the documents.
 """
 

@@ -95,7 +95,7 @@ def find_delete_target(branch: BranchStore, kind: KindModel, data: Mapping[str, 
         ResolverError: The object does not exist, or is the default namespace.
     """
     if NAMESPACE in kind.kind.inherit_from and data.get("id") == get_default_namespace(branch):
-        raise ResolverError("Cannot delete default IPAM namespace")
+        raise ResolverError("Cannot delete default IPAM namespace", http_status=422)
     return get_by_id(branch, kind, data.get("id"))
 
 

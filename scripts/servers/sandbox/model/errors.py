@@ -1,4 +1,4 @@
-"""The errors that the sandbox returns, with the messages and codes of Infrahub 1.11.
+"""The errors that the sandbox returns, with the messages and codes of Infrahub 1.12.
 
 They do not derive from ``ApplyLedgerError``, because clients see them only as HTTP responses.
 """
@@ -63,9 +63,10 @@ def build_not_found_error(kind: str, identifier: str, message: str | None = None
     )
 
 
-def build_uniqueness_error(label: str) -> ResolverError:
+def build_uniqueness_error(kind: str, fields: Sequence[str]) -> ResolverError:
     """Build a uniqueness error. Like Infrahub's, it does not identify the conflicting object."""
-    return ResolverError(message=f"Violates uniqueness constraint '{label}'", http_status=422)
+    message = f"Violates uniqueness constraint '{'-'.join(fields)}'"
+    return ResolverError(message, "UNIQUENESS_VIOLATION", 422, {"node_kind": kind, "fields": list(fields)})
 
 
 def build_validation_error(message: str) -> ResolverError:

@@ -58,11 +58,6 @@ class UniqueGroup:
     is_human_friendly_id: bool
     is_part_of_human_friendly_id: bool = False
 
-    @property
-    def label(self) -> str:
-        """The name of the constraint in error messages."""
-        return "-".join(self.fields)
-
 
 @dataclass(frozen=True, slots=True)
 class KindModel:

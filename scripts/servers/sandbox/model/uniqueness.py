@@ -15,10 +15,10 @@ from scripts.servers.sandbox.model.records import Node
 class HfidConflictError(Exception):
     """The only conflict is with one object's human-friendly id, so an upsert updates that object."""
 
-    def __init__(self, node_id: str, label: str) -> None:
+    def __init__(self, node_id: str, fields: tuple[str, ...]) -> None:
         super().__init__(node_id)
         self.node_id = node_id
-        self.label = label
+        self.fields = fields
 
 
 def check_uniqueness(branch: BranchStore, default: BranchStore, node: Node, *, written: Iterable[str] | None) -> None:
@@ -40,13 +40,13 @@ def check_uniqueness(branch: BranchStore, default: BranchStore, node: Node, *, w
     hfid_conflict = next(((group, conflicts) for group, conflicts in violated if group.is_human_friendly_id), None)
     for group, conflicts in violated:
         if not group.is_human_friendly_id and not _is_implied(group, conflicts, hfid_conflict):
-            raise build_uniqueness_error(group.label)
+            raise build_uniqueness_error(node.kind.name, group.fields)
     if hfid_conflict is None:
         return
     group, conflicts = hfid_conflict
     if len(conflicts) > 1:
         raise ResolverError(f"Multiple {node.kind.name} nodes have the same hfid")
-    raise HfidConflictError(conflicts[0], group.label)
+    raise HfidConflictError(conflicts[0], group.fields)
 
 
 def _is_implied(group: UniqueGroup, conflicts: list[str], hfid_conflict: tuple[UniqueGroup, list[str]] | None) -> bool:

@@ -21,7 +21,7 @@ NULL_TEXT = "NULL"
 MAX_TEXT_BYTES = 4092
 """The maximum UTF-8 size of an indexed text attribute."""
 
-_INT64_RANGE = range(-(2**63), 2**63)
+_MAX_NUMBER = 2**63 - 1
 _UNINDEXED = frozenset({"TextArea", "List", "JSON"})
 _DURATION = re.compile(r"\d+[smh]")
 # "$" deliberately allows a trailing line break, as Infrahub does.
@@ -57,12 +57,22 @@ class InvalidValueError(Exception):
         return f"{attribute}.{self._part}" if self._part else attribute
 
 
+def normalize_filter(attribute: Attribute, value: Any) -> Any:
+    """Return the stored form of an address or a prefix, so that a filter finds it in any spelling."""
+    if attribute.kind not in ("IPAddress", "IPHost", "IPNetwork") or not isinstance(value, str):
+        return value
+    try:
+        return _NORMALIZERS[attribute.kind](value)
+    except ValueError:
+        return value
+
+
 def clean_value(attribute: Attribute, value: Any, *, creating: bool) -> Any:
     """Validate a value and return the form in which it is stored.
 
     Raises:
         InvalidValueError: The value is invalid for the field.
-        ResolverError: Infrahub fails without naming the field, as for a huge number or a bad enum value in an update.
+        ResolverError: Infrahub fails without naming the field, as for a bad enum value in an update.
     """
     if value is None:
         if not attribute.optional:
@@ -142,6 +152,8 @@ def _check_content(attribute: Attribute, value: Any) -> None:
 
 
 def _check_range(attribute: Attribute, value: int) -> None:
+    if abs(value) > _MAX_NUMBER:
+        raise InvalidValueError(f"{value} is outside the supported range of numbers (-{_MAX_NUMBER} to {_MAX_NUMBER})")
     if attribute.min_value is not None and value < attribute.min_value:
         raise InvalidValueError(f"{value} is lower than the minimum allowed value {attribute.min_value!r}")
     if attribute.max_value is not None and value > attribute.max_value:
@@ -151,8 +163,6 @@ def _check_range(attribute: Attribute, value: int) -> None:
             raise InvalidValueError(f"{value} is in the excluded values")
         if first <= value <= last:
             raise InvalidValueError(f"{value} is in an the excluded range {first}-{last}")
-    if value not in _INT64_RANGE:
-        raise ResolverError("Python int too large to convert to C long")
 
 
 def _utf8_length(text: str) -> int:
@@ -205,7 +215,8 @@ def _validate_datetime(value: str) -> str:
             raise ValueError(value)  # Python accepts week dates and some numbers that Infrahub refuses.
         if re.match(r"\d{4}-?\d\d-?\d\d.24", value):
             raise ValueError(value)  # It also accepts the hour 24.
-        datetime.fromisoformat(re.sub(r"\[[^\[\]]+\]$", "", value.upper()))
+        timestamp = re.sub(r"\[[^\[\]]+\]$", "", value.upper())
+        datetime.fromisoformat(re.sub(r"(?<=\d\d:\d\d:)60", "59", timestamp))  # Infrahub accepts a leap second.
     return value
 
 

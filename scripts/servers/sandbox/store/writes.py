@@ -43,6 +43,7 @@ from scripts.servers.sandbox.store.peers import (
     check_other_side,
     resolve_peers,
 )
+from scripts.servers.sandbox.store.pools import PooledWrite
 from scripts.servers.sandbox.store.removal import delete_node
 from scripts.servers.sandbox.store.templates import fill_from_template
 
@@ -140,7 +141,8 @@ class BranchWriter:
     def update(self, node: Node, data: Mapping[str, Any], *, check_uniqueness: bool = True) -> Node:
         """Change the fields in ``data``, and return the object as the mutation's response shows it."""
         fail_on_shadowed_methods(node.kind, data)
-        draft = self._build_draft(node.kind, data, current=node)
+        pooled = PooledWrite(self._store.branches, self._branch, node.kind, data, node)
+        draft = self._build_draft(node.kind, pooled.data, current=node)
         for name, peer_ids in draft.peers.items():
             end = node.kind.ends[name]
             check_other_side(self._branch, end, node.peer_ids(end.slot), peer_ids)
@@ -148,6 +150,7 @@ class BranchWriter:
             self._check_update_uniqueness(node, draft)
         self._commit(node, draft)
         self._share(node)
+        pooled.commit(node.id)
         return _build_update_result(node, data, draft)
 
     def _share(self, node: Node) -> None:
@@ -168,12 +171,13 @@ class BranchWriter:
     def _create(self, kind: KindModel, data: Mapping[str, Any], *, upserting: bool) -> Node:
         node_id = self._choose_id(kind, data.get("id"))
         data = fill_from_template(self._branch, kind, data)
-        # The sandbox does not simulate profiles and resource pools, so assume that they supply what they can.
+        # The sandbox does not simulate profiles and the pools of templates, so assume that they supply what they can.
         given = {*data, *self._store.model.schema.find_suppliable_fields(kind.name, set(filter(data.get, data)))}
         missing = [(name, f"{name} is mandatory for {kind.name}") for name in kind.mandatory if name not in given]
         if missing:
             raise InvalidFieldsError(kind.name, missing)
-        draft = self._build_draft(kind, data, current=None)
+        pooled = PooledWrite(self._store.branches, self._branch, kind, data, None)
+        draft = self._build_draft(kind, pooled.data, current=None)
         self._fill_defaults(kind, draft, node_id)
         timestamp = self._store.now()
         node = Node(node_id, kind, self._store.next_sequence(), timestamp)
@@ -198,6 +202,7 @@ class BranchWriter:
         self._store.used_ids.add(node_id)
         self._branch.add(node)
         self._share(node)
+        pooled.commit(node_id)
         if in_address_space(kind):
             reconcile(self._branch, node, timestamp)
         return _copy_as_written(node)
@@ -290,7 +295,7 @@ class BranchWriter:
         except HfidConflictError as conflict:
             if upserting:
                 raise
-            raise build_uniqueness_error(conflict.label) from conflict
+            raise build_uniqueness_error(node.kind.name, conflict.fields) from conflict
 
     def _check_update_uniqueness(self, node: Node, draft: Draft) -> None:
         trial = Node(node.id, node.kind, 0, "")
@@ -301,7 +306,7 @@ class BranchWriter:
             named = (*draft.values, *draft.peers)
             check_uniqueness(self._branch, self._store.default_branch, trial, written=named)
         except HfidConflictError as conflict:
-            raise build_uniqueness_error(conflict.label) from conflict
+            raise build_uniqueness_error(node.kind.name, conflict.fields) from conflict
 
 
 def _count_repeats(peer_ids: list[str]) -> dict[str, int]:

@@ -135,4 +135,5 @@ def schema_hash_of_an_unknown_branch(t: Session) -> None:
 @case("access")
 def info(t: Session) -> None:
     """The version and deployment id are readable without a token."""
-    t.send("GET", "/api/info", call="info", headers={})
+    reply = t.send("GET", "/api/info", call="info", headers={})
+    t.alias(reply.document["version"], "version")

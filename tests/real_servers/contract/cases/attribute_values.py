@@ -103,7 +103,7 @@ for _label, _first, _second in _KEYS:
 
 @case("keys")
 def spelling_of_an_address(t: Session) -> None:
-    """A write normalizes the key, but a filter needs the normalized form."""
+    """A write normalizes the key, and a filter finds it in any spelling."""
     t.write("ProbeAddressUpsert", values(address="2001:db8::77"), selection="ok object { id hfid }")
     t.write("ProbeAddressUpsert", values(address="2001:DB8:0::77/128"), selection="ok object { id hfid }")
     for text in ("2001:db8::77", "2001:db8::77/128", "2001:DB8::77/128"):

@@ -1,7 +1,8 @@
 """Recorded responses of a real server, against which the sandbox is tested.
 
 ``python -m tests.real_servers.contract.harness.recording [CASE or GROUP ...]`` records them again from the server at
-``APPLY_LEDGER_TEST_INFRAHUB_ADDRESS``.
+``APPLY_LEDGER_TEST_INFRAHUB_ADDRESS``. The sandbox follows the newest tested series of Infrahub. For an older series,
+only the cases with other responses are recorded, in a file of their own.
 """
 
 import json
@@ -10,31 +11,38 @@ import secrets
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from pathlib import Path
 from typing import Any
 
 import httpx
 
+from ledger.infrahub.versions import NEWEST_TESTED_SERIES, format_series, parse_series
 from scripts.paths import ROOT
 from tests.real_servers.contract.harness.case import Case
 from tests.real_servers.contract.harness.catalog import CASES
+from tests.real_servers.contract.harness.comparison import find_differences
 from tests.real_servers.contract.harness.session import Target, run_scenario
-from tests.support.servers.live_infrahub import TLS_CONTEXT
+from tests.support.servers.live_infrahub import LiveInfrahub
+from tests.support.servers.patient_client import PatientClient
 from tests.support.servers.probe_kinds import SERVED_FILE, ensure_probe_kinds, fetch_probe_kinds
 
-RECORDING_FILE = ROOT / "tests/real_servers/contract/recorded/answers.json"
+_FOLDER = ROOT / "tests/real_servers/contract/recorded"
 
 Transcript = list[dict[str, Any]]
 
 
-def read_recording() -> dict[str, Transcript]:
-    """Return the recorded transcripts by case name."""
-    transcripts: dict[str, Transcript] = json.loads(RECORDING_FILE.read_text(encoding="utf-8"))["cases"]
+def get_recording_file(series: tuple[int, int]) -> Path:
+    """Return the file with the responses of a series of Infrahub, which may not exist."""
+    return _FOLDER / f"answers-{format_series(series)}.json"
+
+
+def read_recording(series: tuple[int, int] = NEWEST_TESTED_SERIES) -> dict[str, Transcript]:
+    """Return the transcripts of a series by case name. A case that it has not recorded answers as in the newest."""
+    transcripts: dict[str, Transcript] = {}
+    for path in map(get_recording_file, (NEWEST_TESTED_SERIES, series)):
+        if path.exists():
+            transcripts |= json.loads(path.read_text(encoding="utf-8"))["cases"]
     return transcripts
-
-
-def recorded_version() -> str:
-    """Return the version of the recorded server."""
-    return str(json.loads(RECORDING_FILE.read_text(encoding="utf-8"))["version"])
 
 
 @contextmanager
@@ -46,11 +54,7 @@ def open_target(url: str, token: str, *, reader: tuple[str, str] | None = None) 
     run = f"p{secrets.token_hex(3)}"
     branch = f"{run}-contract"
     with ExitStack() as stack:
-        http = stack.enter_context(
-            httpx.Client(
-                base_url=url, headers={"X-INFRAHUB-KEY": token}, trust_env=False, timeout=120, verify=TLS_CONTEXT
-            )
-        )
+        http = stack.enter_context(PatientClient(url, token=token))
         reader_token, old_token = reader or stack.enter_context(_new_reader(http, f"{run}-reader"))
         target = Target(url, token, reader_token, old_token, branch, run)
         mutation = "mutation B($data: BranchCreateInput!) { BranchCreate(data: $data) { ok } }"
@@ -68,7 +72,7 @@ def _new_reader(http: httpx.Client, name: str) -> Iterator[tuple[str, str]]:
     created = _execute(http, _NEW_ACCOUNT, account)["CoreAccountCreate"]["object"]["id"]
     try:
         # Use a separate client, so that the login cookies do not affect the administrator's requests.
-        with httpx.Client(base_url=http.base_url, trust_env=False, timeout=120) as account_http:
+        with PatientClient(http.base_url) as account_http:
             signed_in = account_http.post("/api/auth/login", json={"username": name, "password": password})
             bearer = {"Authorization": f"Bearer {signed_in.raise_for_status().json()['access_token']}"}
             tokens = [
@@ -114,13 +118,17 @@ def run_case(target: Target, case: Case) -> Transcript:
 
 def write_recording(transcripts: dict[str, Transcript], version: str) -> None:
     """Write one step per line, to keep diffs small."""
+    series = parse_series(version)
+    newest = {} if series == NEWEST_TESTED_SERIES else read_recording()
     parts = []
     for name in sorted(transcripts):
+        if not find_differences(name, transcripts[name], newest.get(name)):
+            continue
         steps = ",\n".join(f"   {json.dumps(step, sort_keys=True)}" for step in transcripts[name])
         parts.append(f"  {json.dumps(name)}: [\n{steps}\n  ]")
     body = ",\n".join(parts)
     text = f'{{\n "version": {json.dumps(version)},\n "cases": {{\n{body}\n }}\n}}\n'
-    RECORDING_FILE.write_text(text, encoding="utf-8")
+    get_recording_file(series).write_text(text, encoding="utf-8")
 
 
 def write_schema(kinds: dict[str, Any]) -> None:
@@ -142,9 +150,9 @@ def main(names: list[str]) -> None:
     token = os.environ["APPLY_LEDGER_TEST_INFRAHUB_TOKEN"]
     ensure_probe_kinds(url, token)
     write_schema(fetch_probe_kinds(url, token))
-    kept = read_recording() if RECORDING_FILE.exists() else {}
+    version = LiveInfrahub(url, token).fetch_version()
+    kept = read_recording(parse_series(version))
     transcripts = {name: kept[name] for name in kept if name in CASES}
-    version = httpx.get(f"{url}/api/info", trust_env=False).json()["version"]
     try:
         with open_target(url, token) as target:
             for case in _select_cases(names):
