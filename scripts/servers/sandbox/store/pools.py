@@ -81,7 +81,7 @@ class PooledWrite:
 
     def _allocate(self, pool: Node, name: str) -> int:
         """Return the lowest number that the pool does not track, even if an object has it."""
-        tracked = set()
+        tracked: set[int | None] = set()
         for branch in self._branches.values():
             tracked.update(node.read(name) for node in branch.nodes.values() if node.sources.get(name) == pool.id)
         for start, end in self._list_ranges(pool):
