@@ -140,7 +140,7 @@ def test_number_from_a_pool_is_entered_only_once_it_is_overridden(live_program: 
         return {"@type": "upsert", "object": "IpamRole", "value": {"r": {"name": "pooled", **fields}}}
 
     live_program.run("sync", "--yes", *write_document(live_program, role(object_template="numbered")))
-    assert list_causes(live_program, role(weight=5)) == []
+    assert list_causes(live_program, role(weight=120)) == []
 
     mutate(live_program.branch, "IpamRoleUpdate", 'hfid: ["pooled"], weight: {value: 150}')
-    assert list_causes(live_program, role(weight=5)) == ["manual_edit"]
+    assert list_causes(live_program, role(weight=120)) == ["manual_edit"]
