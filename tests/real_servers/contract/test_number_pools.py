@@ -90,22 +90,17 @@ def infrahub(request):
     yield live
 
 
-@pytest.fixture(scope="module")
-def has_tracking(infrahub):
-    """Whether pools track numbers. Before Infrahub 1.12, they skip those that a unique attribute has."""
-    return parse_series(infrahub.fetch_version()) >= (1, 12)
-
-
 @pytest.fixture
-def vlans(infrahub, has_tracking, tmp_path, cli_database):
+def vlans(infrahub, request, tmp_path, cli_database):
     first = 1000 * (10**5 + secrets.randbelow(10**5))
     pool = {"name": {"value": f"pool-{first}"}, "node": {"value": "LabVlan"}, "node_attribute": {"value": "vid"}}
     start, end = {"value": first}, {"value": first + 99}
-    if not has_tracking:
+    is_real = request.node.get_closest_marker("live") is not None
+    if is_real:  # The sandbox lacks this shorthand for one range, which is all that Infrahub 1.11 has.
         pool |= {"start_range": start, "end_range": end}
     with ExitStack() as stack:
         pool_id = stack.enter_context(infrahub.create_temporary("CoreNumberPool", **pool))
-        if has_tracking:
+        if not is_real:
             stack.enter_context(
                 infrahub.create_temporary("CoreNumberPoolRange", pool={"id": pool_id}, start=start, end=end)
             )
@@ -131,9 +126,9 @@ def fork(infrahub):
 
 
 @pytest.fixture
-def tracking_only(has_tracking):
-    if not has_tracking:
-        pytest.skip("Before Infrahub 1.12, no number is unsafe.")
+def tracking_only(infrahub):
+    if parse_series(infrahub.fetch_version()) < (1, 12):
+        pytest.skip("Before Infrahub 1.12, pools do not track the numbers that others write.")
 
 
 def test_pool_skips_the_numbers_that_a_source_creates_or_moves_into_it(vlans):
