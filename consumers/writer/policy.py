@@ -87,8 +87,9 @@ async def record_policy(
     if settings.precedence is not None:
         declared["precedence"] = resolve_precedence(settings.precedence, schema)
 
-    position, recorded = await policies.get_last(lease.binding_id)
-    policy = await policies.read(lease.binding_id, base.id if base else None, inherits=settings.inherits_policy)
+    record = await policies.read_record(lease.binding_id)
+    base_id = base.id if base else None
+    policy = await policies.resolve(lease.binding_id, record, base_id, inherits=settings.inherits_policy)
     if is_worker_start and declared:
         if policy.set_by == "default_branch" and (former := await policies.get_worker_policy(lease.binding_id)):
             # The branch inherited a policy only because its own worker was not running.
@@ -106,9 +107,9 @@ async def record_policy(
         validate_rule_names(policy.require_approval, schema)
     if schema.kinds:  # A starting worker may not have read the schema. Its first run then brings this up to date.
         policy = policy.model_copy(update={"reach": resolve_reach(policy.require_approval, schema)})
-    if policy != recorded:
-        await keeper.record(policy, key=position)
-        if recorded.precedence.source_names and not policy.precedence.source_names:
+    if policy != record.policy:
+        await keeper.record(policy, key=record.position)
+        if record.policy.precedence.source_names and not policy.precedence.source_names:
             _log.warning("the recorded precedence was removed, because this writer's settings have none")
     return policy
 

@@ -24,6 +24,8 @@ async def predict_policy(context: Context, binding: DestinationBinding) -> Polic
     recorded = await read_recorded_policy(context, binding) if ledger_exists(context.settings) else None
     if recorded is None:
         return PolicyChanged(precedence=Precedence()).model_copy(update=overrides)
+    if not overrides:  # Then it does not matter who the writer will be.
+        return recorded
 
     ledger = await context.get_ledger()
     row = await ledger.bindings.get(binding)
@@ -48,8 +50,7 @@ async def read_recorded_policy(context: Context, binding: DestinationBinding) ->
     ledger = await context.get_ledger()
     entry = context.settings.find_entry(binding)
     base_name = entry.branch if entry is not None and entry.covers_other_branches else DEFAULT_BRANCH
-    row = await ledger.bindings.get(binding)
-    base = None if base_name == binding.branch else await ledger.bindings.get(binding.with_branch(base_name))
+    row, base = await ledger.bindings.get_with_base(binding, None if base_name == binding.branch else base_name)
     if row is None and base is None:
         return None
     inherits = not context.settings.has_own_entry(binding)
@@ -76,7 +77,8 @@ async def deletes_need_approval(context: Context, binding: DestinationBinding, s
 
 async def has_unrecorded_policy(context: Context, destination: DestinationSettings) -> bool:
     """Return whether this process would be the writer, and its policy differs from the recorded one."""
-    if context.settings.server is not None:
+    overrides = context.settings.get_declared_policy(destination.binding)
+    if context.settings.server is not None or not overrides:
         return False
     ledger = await context.get_ledger()
     row = await ledger.bindings.get(destination.binding)
@@ -86,7 +88,7 @@ async def has_unrecorded_policy(context: Context, destination: DestinationSettin
     if in_force is not None and in_force.set_by is not None:
         return False
     _, recorded = await ledger.policies.get_last(row.id)
-    declared = recorded.model_copy(update=context.settings.get_declared_policy(destination.binding))
+    declared = recorded.model_copy(update=overrides)
     if declared != recorded and declared.precedence.needs_schema:
         # The writer records the precedence as the schema resolves it, so only that form can be compared.
         async with read_destination(context.settings, destination) as reader:

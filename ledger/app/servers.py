@@ -3,6 +3,7 @@
 The comparison helps to detect a server that has moved, been replaced or been restored from a backup.
 """
 
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -37,7 +38,7 @@ async def check_new_address(context: Context, destination: DestinationSettings) 
 async def add_server(
     state: LedgerState,
     ledger: Ledger,
-    source: str,
+    names: Sequence[str],
     deployment_id: str | None,
     *,
     row: BindingRow | None,
@@ -46,12 +47,12 @@ async def add_server(
 ) -> LedgerState:
     """Add the current server to a source's state, with the past writes that can reveal a restore from backup.
 
+    ``names`` has the source's name, followed by its former names.
     ``row`` is the destination's binding, and ``base`` is the default branch's binding. Each is None if unregistered.
     """
     binding_id, position = (row.id, row.head_position) if row else (UNREGISTERED_ID, 0)
     recorded = await ledger.servers.read_history(binding_id, base.id if base else None)
     history = recorded.with_server(deployment_id)
-    names = [source, *(await ledger.sources.read_transfers(binding_id)).list_former_names(source)]
     change = await ledger.servers.find_unrepaired_change(binding_id, names, history)
     server = ServerRecord(deployment_id=history.deployment_id, changes=len(history.changes))
     state = replace(state, server=server, destination_change=change.reason if change else None)
@@ -67,6 +68,6 @@ async def add_server(
         deleted=deleted.keys(),
         deleted_directly=directly,
         read_last_ownership=partial(ledger.servers.read_last_ownership, binding_id),
-        list_replaced_values=partial(ledger.servers.list_replaced_values, binding_id, source, until=position),
+        list_replaced_values=partial(ledger.servers.list_replaced_values, binding_id, names[0], until=position),
     )
     return replace(state, past_writes=past_writes)

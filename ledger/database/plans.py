@@ -155,11 +155,11 @@ class PlanQueries:
             yield line
 
     async def _iter_lines(self, query: str, checksum: str) -> AsyncIterator[bytes]:
-        if await self.get_body(checksum) is None:
-            raise _not_stored_error(checksum)
         ordinal = 0
         while True:
             rows = await self._session.fetch_all(query, bytes.fromhex(checksum), ordinal, PAGE_SIZE)
+            if not rows and await self.get_body(checksum) is None:
+                raise _not_stored_error(checksum)
             for row in rows:
                 yield row["line"].encode()
             if len(rows) < PAGE_SIZE:

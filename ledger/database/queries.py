@@ -2,6 +2,9 @@
 
 A query with four or more parameters names them, as in ``where source = :source``. The driver only knows ``$1``, ``$2``
 and so on, so each query is rewritten once. The values always travel apart from its text.
+
+A query can use another as a subquery, as in ``select @queued_runs(b.id, $3)``. This lets one statement answer several
+questions without repeating their SQL.
 """
 
 import re
@@ -12,6 +15,8 @@ from typing import Any, NamedTuple
 
 _QUERY_HEADER = re.compile(r"^-- name: ([a-z0-9_]+)\n", re.MULTILINE)
 _ACTION_HEADER = re.compile(r"-- action: (.+)")
+_SUBQUERY = re.compile(r"@(?P<name>[a-z0-9_]+)\((?P<arguments>[^()]*)\)")
+_NUMBERED_PARAMETER = re.compile(r"\$(\d+)")
 _TOKEN = re.compile(
     r"""
     --.*  # A comment, a string and a quoted identifier have no parameters.
@@ -46,7 +51,19 @@ def load_queries() -> Mapping[str, str]:
             if name in queries:
                 raise ValueError(f"{path.name} repeats the query name {name}")
             queries[name] = text.strip()
-    return queries
+    return {name: expand_subqueries(text, queries) for name, text in queries.items()}
+
+
+def expand_subqueries(text: str, queries: Mapping[str, str]) -> str:
+    """Replace each ``@name(a, b)`` with that query in parentheses, whose ``$1`` becomes ``a``, and so on."""
+
+    def expand(use: re.Match[str]) -> str:
+        arguments = [argument.strip() for argument in use["arguments"].split(",")]
+        subquery = expand_subqueries(queries[use["name"]], queries).removesuffix(";")
+        bound = _NUMBERED_PARAMETER.sub(lambda number: arguments[int(number[1]) - 1], subquery)
+        return f"(\n{bound}\n)"
+
+    return _SUBQUERY.sub(expand, text)
 
 
 def get_query(name: str) -> str:

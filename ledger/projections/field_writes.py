@@ -119,8 +119,9 @@ async def fold_writes(tx: Transaction, outcomes: Sequence[Outcome]) -> None:
 async def _record_nodes(tx: Transaction, outcomes: Sequence[Outcome]) -> list[_NodeWrite]:
     """Record the node and the name of each outcome. Return those that may have written, with their node ids."""
     node_ids = [outcome.node_id for outcome in outcomes if outcome.node_id]
-    index = await NodeIndex.load(tx, node_ids, _list_names_to_look_up(outcomes))
-    run_start = await prepare_guesses(tx, index, outcomes[0])
+    names = _list_names_to_look_up(outcomes)
+    index = await NodeIndex.load(tx, node_ids, names)
+    run_start = await prepare_guesses(tx, index, outcomes[0]) if names else 0  # Without names, nothing is guessed.
     writes = await asyncio.to_thread(_update_index, index, outcomes, run_start)
     await correct_peers(tx, chain.from_iterable(peers for write in writes for peers in write.guesses.values()))
     await index.save()
@@ -169,10 +170,16 @@ def _update_index(index: NodeIndex, outcomes: Iterable[Outcome], run_start: int)
 
 async def _read_run(tx: Transaction, outcomes: Sequence[Outcome]) -> _Run:
     first = outcomes[0]
-    body = await tx.plans.get_body(first.checksum)
-    previous_start = await tx.session.fetch_value("last_applied_start", tx.binding_id, first.source, first.position)
-    log_position = first.branch_position or first.position
-    freshness = await tx.session.fetch_value("fold_read_freshness", first.log_binding_id, first.run_id, log_position)
+    manifest = await tx.read_manifest(first.checksum) or {}
+    previous_start, freshness = await tx.session.fetch_one(
+        "fold_read_run",
+        binding_id=tx.binding_id,
+        source=first.source,
+        position=first.position,
+        log_binding_id=first.log_binding_id,
+        run_id=first.run_id,
+        log_position=first.branch_position or first.position,
+    )
 
     update_coverage: dict[str | None, dict[str, Any]] = {}
     node_ids = [outcome.operation.destination_id for outcome in outcomes if _is_step_of_update(outcome)]
@@ -181,7 +188,7 @@ async def _read_run(tx: Transaction, outcomes: Sequence[Outcome]) -> _Run:
             line = json.loads(row["line"])
             update_coverage[line["destination_id"]] = line
     return _Run(
-        has_partial_updates=body is not None and json.loads(body).get("partial_updates") is True,
+        has_partial_updates=manifest.get("partial_updates") is True,
         is_checked=freshness == "fresh",
         previous_start=previous_start or 0,
         update_coverage=update_coverage,

@@ -69,13 +69,13 @@ class NodeIndex:
     async def load(cls, tx: Transaction, node_ids: Iterable[str], names: Iterable[Name] = ()) -> Self:
         """Read some nodes, and the holders of some names."""
         index = cls(tx)
-        keys = {name.key for name in names}
-        for row in await tx.session.fetch_all("name_holders", tx.binding_id, list(keys)):
-            index._holders[row["object_key"]] = row["node_id"]  # The most recent holder comes last.
-            index._last_uses[row["object_key"]] = row["position"]
-        wanted = {*node_ids, *index._holders.values()}
-        for row in await tx.session.fetch_all("fold_read_nodes", tx.binding_id, list(wanted)):
-            index._nodes[row["node_id"]] = _NodeRow(*row)
+        if keys := {name.key for name in names}:
+            for row in await tx.session.fetch_all("name_holders", tx.binding_id, list(keys)):
+                index._holders[row["object_key"]] = row["node_id"]  # The most recent holder comes last.
+                index._last_uses[row["object_key"]] = row["position"]
+        if wanted := {*node_ids, *index._holders.values()}:
+            for row in await tx.session.fetch_all("fold_read_nodes", tx.binding_id, list(wanted)):
+                index._nodes[row["node_id"]] = _NodeRow(*row)
         return index
 
     async def save(self) -> None:

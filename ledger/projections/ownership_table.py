@@ -20,7 +20,7 @@ from ledger.ownership.rules import EncodedObjects, ObjectOwnership
 from ledger.ownership.unconfirmed import collect_unconfirmed
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.claims import Claim
-from ledger.projections.branches import Base, read_base
+from ledger.projections.branches import Base
 from ledger.projections.names import Name, NodeIndex
 from ledger.projections.page import Transaction
 
@@ -90,17 +90,25 @@ async def read_last_ownership(session: Session, binding_id: int, node_ids: Colle
 async def read_precedence(session: Session, binding_id: int, position: int | None = None) -> Precedence:
     """Return the precedence that was in force at a position, or else the last recorded one."""
     row = await session.fetch_optional("policy_at", binding_id, position)
-    return Precedence() if row is None else PolicyChanged.model_validate_json(row["body"]).precedence
+    return parse_precedence(None if row is None else row["body"])
+
+
+def parse_precedence(policy: str | None) -> Precedence:
+    """Return the precedence in the body of a ``policy.changed``, or the default if there is no such event."""
+    return Precedence() if policy is None else PolicyChanged.model_validate_json(policy).precedence
 
 
 async def read_field_history(session: Session, binding_id: int, position: int | None = None) -> FieldHistory:
     """Return what the log has recorded about the schema, up to a position or else up to its end."""
-    rows = await session.fetch_all("schema_records", binding_id, position)
-    base = await read_base(session, binding_id, position)
-    base_rows = await session.fetch_all("schema_records", *base) if base else []
+    rows = await session.fetch_all("schema_records_and_base", binding_id, position)
+    base_id = rows[0]["base_id"]
+    if base_id is not None:
+        base_position = None if position is None else rows[0]["base_position"]
+        rows = await session.fetch_all("schema_records", base_id, base_position) + rows
     history = FieldHistory()
-    for row in (*base_rows, *rows):
-        history.add(SchemaRecorded.model_validate_json(row["body"]), is_from_branch=row["is_from_branch"])
+    for row in rows:
+        if row["body"] is not None:
+            history.add(SchemaRecorded.model_validate_json(row["body"]), is_from_branch=row["is_from_branch"])
     return history
 
 

@@ -7,7 +7,7 @@ which a page is applied to the tables.
 import asyncio
 import json
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -62,6 +62,19 @@ class Transaction:
         self.plans = PlanQueries(self.session)
         self._connection = connection
         self._unchecked_rows: Counter[str] = Counter()
+        self._last_manifest: tuple[str, dict[str, Any]] | None = None
+
+    async def read_manifest(self, checksum: str) -> Mapping[str, Any] | None:
+        """Return the checksummed part of a plan's manifest, or None if the plan is not stored.
+
+        The start, the outcomes and the end of a run all need it. A stored plan never changes, so the last one is kept.
+        """
+        if self._last_manifest is None or self._last_manifest[0] != checksum:
+            body = await self.plans.get_body(checksum)
+            if body is None:
+                return None
+            self._last_manifest = checksum, json.loads(body)
+        return self._last_manifest[1]
 
     async def insert(self, table: str, rows: Sequence[NamedTuple]) -> None:
         """Insert rows whose fields are named like the columns of ``ledger.<table>``. Give ``jsonb`` as JSON text."""

@@ -143,11 +143,10 @@ async def read_progress(tx: Transaction, log_binding_id: int, run_id: str, posit
     artifact = await tx.plans.get_artifact(log_binding_id, run_id)
     if artifact is None:
         return None
-    body = await tx.plans.get_body(artifact.checksum)
-    if body is None:
+    manifest = await tx.read_manifest(artifact.checksum)
+    if manifest is None:
         return None
 
-    manifest = json.loads(body)
     has_claims = manifest.get("claims") is not None
 
     previous_end = max((end for end in ends if end < position), default=0)

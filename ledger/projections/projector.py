@@ -12,8 +12,8 @@ from functools import partial
 from typing import NamedTuple
 
 from ledger.core.errors import TamperingError
-from ledger.database.connections import Connection, Session, transaction
-from ledger.projections.branches import BaseBehindError
+from ledger.database.connections import Connection, Record, Session, transaction
+from ledger.projections.branches import Base, BaseBehindError
 from ledger.projections.node_fold import fold_nodes
 from ledger.projections.page import PAGE_SIZE, Cursor, Transaction, build_mismatch_error, follow_chain, read_page
 from ledger.projections.run_tables import fold_runs
@@ -55,7 +55,29 @@ class Projector:
             LedgerPermissionError: There is something to fold, and this login may not change the tables.
             TamperingError: The log does not continue from the cursor, or stored data was edited.
         """
-        head, position = await self._read_progress(binding_id)
+        progress = await self._session.fetch_optional("projection_progress", binding_id)
+        if progress is None:
+            return 0
+        return await self._update_from(progress, until=until, wait=wait, page_size=page_size)
+
+    async def update_with_base(self, binding_id: int, *, wait: bool) -> Base | None:
+        """Update a binding's tables, after those of its default branch. Return its base, if it is another branch.
+
+        See :meth:`update` for ``wait`` and the errors.
+        """
+        progress = await self._session.fetch_optional("progress_and_base", binding_id)
+        if progress is None:
+            return None
+        if progress["base_id"] is not None:
+            await self.update_with_base(progress["base_id"], wait=wait)
+        await self._update_from(progress, wait=wait)
+        return Base(progress["base_id"], position=None) if progress["is_branch"] else None
+
+    async def _update_from(
+        self, progress: Record, *, wait: bool, until: int | None = None, page_size: int = PAGE_SIZE
+    ) -> int:
+        binding_id, head = progress["binding_id"], progress["head_position"]
+        position = await self._prepare_cursor(progress)
         if until is not None:
             head = min(head, until)
         while position < head:
@@ -66,11 +88,11 @@ class Projector:
                     break
                 # Poll, because a rebuild can outlast the lock timeout, and a waiting query would occupy a connection.
                 await asyncio.sleep(_LOCK_POLL_SECONDS)
-                _, position = await self._read_progress(binding_id)
+                position = await self._prepare_cursor(await self._session.fetch_one("projection_progress", binding_id))
         return position
 
-    async def catch_up(self, binding_id: int | None = None) -> None:
-        """Update the tables of one binding, or of all bindings, before a read.
+    async def catch_up(self, binding_id: int | None = None) -> bool:
+        """Update the tables of one binding, or of all bindings, before a read. Return whether they are now current.
 
         The update is skipped if this login may not change the tables, or if another process is already updating them.
 
@@ -78,18 +100,18 @@ class Projector:
             TamperingError: A binding does not match its log. The others have been updated nevertheless.
         """
         if not self.is_projector:
-            return
+            return False
+        is_current = True
         errors = []
-        for row in await self._session.fetch_all("projection_progress", binding_id):
-            is_current = row["position"] == row["head_position"] and row["hash"] == row["logged_hash"]
-            if is_current:
-                continue
+        for progress in await self._session.fetch_all("projection_progress", binding_id):
             try:
-                await self.update(row["binding_id"], wait=False)
+                if await self._update_from(progress, wait=False) < progress["head_position"]:
+                    is_current = False
             except TamperingError as error:
                 errors.append(error)
         if errors:
             raise errors[0]
+        return is_current
 
     async def get_position(self, binding_id: int) -> int:
         """Return the position of the last event that the tables include. Rows that are read afterwards may be newer."""
@@ -112,20 +134,19 @@ class Projector:
                 return await self._run_locked(binding_id, partial(_rebuild, page_size=page_size))
             await asyncio.sleep(_LOCK_POLL_SECONDS)
 
-    async def _read_progress(self, binding_id: int) -> tuple[int, int]:
-        """Return the positions of the head and of the cursor, which is created if it is missing.
+    async def _prepare_cursor(self, progress: Record) -> int:
+        """Return the position of the cursor in a row of ``projection_progress``. A missing cursor is created.
 
         Raises:
             TamperingError: The log does not have the cursor's event.
         """
-        row = await self._session.fetch_optional("projection_progress", binding_id)
-        if row is None or row["head_position"] == 0:
-            return 0, 0
-        if row["position"] is None:  # Locking the cursor needs its row.
-            await self._session.fetch_all("create_cursor", binding_id)
-        if row["position"] and row["hash"] != row["logged_hash"]:
-            raise build_mismatch_error(binding_id, row["position"])
-        return row["head_position"], row["position"] or 0
+        if progress["head_position"] == 0:
+            return 0
+        if progress["position"] is None:  # Locking the cursor needs its row.
+            await self._session.fetch_all("create_cursor", progress["binding_id"])
+        if progress["position"] and progress["hash"] != progress["logged_hash"]:
+            raise build_mismatch_error(progress["binding_id"], progress["position"])
+        return progress["position"] or 0
 
     async def _run_locked[T](self, binding_id: int, func: Callable[[Transaction, Cursor], Awaitable[T]]) -> T:
         async def run(connection: Connection) -> T:

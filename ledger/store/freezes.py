@@ -4,6 +4,7 @@ import json
 from collections.abc import Sequence
 from datetime import datetime
 
+from ledger.core.binding import DestinationBinding
 from ledger.core.principal import Principal, read_principal
 from ledger.database.connections import Record, Session
 from ledger.database.errors import DestinationFrozenError
@@ -46,6 +47,11 @@ class FreezeQueries:
         """
         freezes = _parse_freezes(await self._session.fetch_all("freezes_of_binding", binding_id))
         return freezes[0] if freezes else None
+
+    async def is_frozen(self, binding: DestinationBinding) -> bool:
+        """Return whether :meth:`get` would find a freeze. The binding need not be registered."""
+        normalised = binding.normalised()
+        return bool(await self._session.fetch_value("is_destination_frozen", normalised.url, normalised.branch))
 
     async def get_unfrozen_at(self, binding_id: int) -> datetime | None:
         """Return when the last freeze of a binding ended, or None if none has."""

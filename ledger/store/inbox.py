@@ -113,6 +113,23 @@ class InterruptedRun:
     continuations: int
 
 
+@dataclass(frozen=True, slots=True)
+class QueueState:
+    """What a run is waiting for.
+
+    Attributes:
+        is_queued: Whether an open command would start or continue the run.
+        is_alone: Whether no other run has an open command.
+        has_reported_loss: Whether the writers wait until somebody accepts a loss of events.
+        is_frozen: Whether they wait for the end of a freeze.
+    """
+
+    is_queued: bool
+    is_alone: bool
+    has_reported_loss: bool
+    is_frozen: bool
+
+
 class InboxQueries:
     """The commands that wait for a writer, and those that it has closed."""
 
@@ -148,6 +165,12 @@ class InboxQueries:
                 f"Run {commit.run_id} targets {commit.binding}, but was submitted to another destination.",
                 next_action="submit the run to the destination that it targets",
             )
+        return await self.submit_commit_to(row, commit, record_if_frozen=record_if_frozen)
+
+    async def submit_commit_to(
+        self, row: BindingRow, commit: PlanCommit, *, record_if_frozen: bool = False
+    ) -> StoredCommand:
+        """Do the same as :meth:`submit_commit`, for a caller that has just read the commit's binding."""
         _check_text_sizes(commit.actor, commit.reason)
         _check_position(commit, row.head_position)
         event_id = derive_event_id(
@@ -157,7 +180,7 @@ class InboxQueries:
         return StoredCommand(
             **await self._session.fetch_one(
                 "submit_commit",
-                binding_id=binding_id,
+                binding_id=row.id,
                 command_id=uuid.uuid4(),
                 event_id=event_id,
                 body=commit.canonical_bytes().decode(),
@@ -232,6 +255,10 @@ class InboxQueries:
     async def list_open_commands(self, binding_id: int) -> list[RunCommand]:
         """Return the open commands of a binding, oldest first."""
         return [parse_command(row) for row in await self._session.fetch_all("open_commands", binding_id)]
+
+    async def read_queue_state(self, binding_id: int, run_id: str) -> QueueState:
+        """Return what somebody who waits for a run has to know."""
+        return QueueState(**await self._session.fetch_one("queue_state", binding_id, run_id))
 
     async def list_queued_runs(self, binding_id: int, source: str) -> list[str]:
         """Return the IDs of a source's runs that are queued or running, in the order of the queue."""

@@ -69,7 +69,7 @@ class Ledger:
         self.inbox = InboxQueries(session, self.bindings)
         self.uploads = UploadQueries(session)
         self.schedules = ScheduleQueries(session)
-        self.policies = PolicyQueries(session, self.schedules)
+        self.policies = PolicyQueries(session)
         self.approvals = ApprovalQueries(session, self.plans, self.sources)
         self.proposals = ProposalQueries(session, self.plans, self.servers)
         self.branches = BranchQueries(session)

@@ -80,12 +80,14 @@ class Comparison:
         lost: The known heads that the log lacks, unless they are abandoned.
         abandoned: The known heads that the log lacks, and whose loss a person has accepted.
         ledger_id: The ledger that has answered, unless it is a standby.
+        has_reported_loss: Whether any process has reported a head that stops the log's writers.
     """
 
     head: KnownHead | None
     lost: Sequence[KnownHead] = ()
     abandoned: Sequence[KnownHead] = ()
     ledger_id: str | None = None
+    has_reported_loss: bool = False
 
 
 def _mark_foreign(lost: Sequence[KnownHead], ledger_id: str, created_at: datetime) -> list[KnownHead]:
@@ -120,7 +122,7 @@ class LossQueries:
             seen_times=[head.seen_at for head in heads],
         )
         if row["is_standby"]:
-            return Comparison(head=None)
+            return Comparison(head=None, has_reported_loss=row["has_reported_loss"])
         present = None
         if row["head_position"]:
             present = KnownHead(binding, row["head_position"], row["head_hash"], row["seen_at"], "process")
@@ -131,6 +133,7 @@ class LossQueries:
             lost=_mark_foreign(lost, row["ledger_id"], row["created_at"]),
             abandoned=[head for head in heads if states[head] == "abandoned"],
             ledger_id=row["ledger_id"],
+            has_reported_loss=row["has_reported_loss"],
         )
 
     async def report_lost_head(self, head: KnownHead) -> None:

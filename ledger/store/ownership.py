@@ -29,6 +29,7 @@ from ledger.projections.claims import OWNERSHIP_KINDS
 from ledger.projections.ownership_table import (
     StoredOwnership,
     parse_ownership,
+    parse_precedence,
     read_field_history,
     read_nodes,
     read_precedence,
@@ -133,18 +134,20 @@ class OwnershipQueries:
         self._session = session
         self._projections = projections
 
-    async def wait_until_current(self, binding_id: int) -> None:
-        """Return once the tables include every run that has ended, every transfer and every merge.
+    async def wait_until_current(self, binding_id: int) -> Base | None:
+        """Wait until the tables include every run that has ended, every transfer and every merge.
+
+        Returns:
+            The present base of a branch, or None for a default branch.
 
         Raises:
             UnavailableError: This login cannot update the tables, and no other process has done so in time.
         """
+        if self._projections.is_projector:
+            return await self._projections.update_with_base(binding_id, wait=True)
         base = await read_base(self._session, binding_id)
         if base is not None and base.binding_id is not None:
             await self.wait_until_current(base.binding_id)
-        if self._projections.is_projector:
-            await self._projections.update(binding_id)
-            return
         deadline = time.monotonic() + PROJECTOR_TIMEOUT
         while not await self._session.fetch_value("is_ownership_current", binding_id, sorted(OWNERSHIP_KINDS)):
             if time.monotonic() >= deadline:
@@ -153,18 +156,21 @@ class OwnershipQueries:
                     next_action="make sure that a worker is running, then try again",
                 )
             await asyncio.sleep(_POLL_SECONDS)
+        return base
 
     async def read(self, binding_id: int, node_ids: Collection[str] | None = None) -> Ownership:
         """Return the ownership of all objects, or of some."""
         base = await self._catch_up_with_base(binding_id)
-        position = await self._projections.get_position(binding_id)
+        return await self._read(binding_id, base, node_ids)
+
+    async def _read(self, binding_id: int, base: Base | None, node_ids: Collection[str] | None) -> Ownership:
+        position, precedence = await self._read_position_and_precedence(binding_id)
         if node_ids is None:
             rows = await self._session.fetch_all("present_ownership", binding_id)
             base_rows = await self._session.fetch_all("present_ownership", base.binding_id) if base else []
             objects = StoredOwnership(rows, base_rows)
         else:
             objects = await read_nodes(self._session, binding_id, node_ids, None, base)
-        precedence = await read_precedence(self._session, binding_id)
         # The rows that a branch inherits have the present names. Its own records rename nothing.
         field_history = await self.read_field_history(binding_id, None if base else position)
         policies = await self.read_drift_policies(binding_id) if node_ids is None else {}
@@ -174,15 +180,17 @@ class OwnershipQueries:
         """Return the ownership with which a source's plan starts. ``ledger.ownership.partial`` describes the steps.
 
         A branch has all objects at once, because its plan must know which inherited nodes it lacks.
+        This begins with :meth:`wait_until_current`, and can raise its error.
         """
-        if await self._catch_up_with_base(binding_id) is not None:
-            return await self.read(binding_id)
-        position = await self._projections.get_position(binding_id)
+        base = await self.wait_until_current(binding_id)
+        if base is not None:
+            return await self._read(binding_id, base, node_ids=None)
+        position, precedence = await self._read_position_and_precedence(binding_id)
         own = await self._read_by_source(binding_id, source, position, is_own=True)
         first_other = await self._read_by_source(binding_id, source, position, is_own=False, limit=1)
         return Ownership(
             own,
-            await read_precedence(self._session, binding_id),
+            precedence,
             position,
             await self.read_field_history(binding_id, position),
             drift_policies=await self.read_drift_policies(binding_id),
@@ -235,11 +243,11 @@ class OwnershipQueries:
 
         A source that has no run yet inherits the settings of the source that was transferred to it.
         """
-        base = await read_base(self._session, binding_id)
-        policies = await self.read_drift_policies(base.binding_id) if base and base.binding_id else {}
-        for source, on_drift in await self._session.fetch_all("drift_policies", binding_id):
+        row = await self._session.fetch_one("drift_policies_and_heirs", binding_id)
+        policies = await self.read_drift_policies(row["base_id"]) if row["base_id"] else {}
+        for source, on_drift in row["policies"]:
             policies[source] = json.loads(on_drift or "{}")
-        for _, source, recipient in await self._session.fetch_all("transfers", binding_id):
+        for source, recipient in row["transfers"]:
             policies.setdefault(recipient, policies.get(source, {}))
         return policies
 
@@ -307,9 +315,8 @@ class OwnershipQueries:
         A branch has only the objects whose claims it has changed, and none once it is merged or deleted.
         """
         await self._projections.catch_up(binding_id)
-        position = await self._projections.get_position(binding_id)
+        position, precedence = await self._read_position_and_precedence(binding_id)
         objects = StoredOwnership(await self._session.fetch_all("conflicting_ownership", binding_id))
-        precedence = await read_precedence(self._session, binding_id)
         return Ownership(objects, precedence, position, await self.read_field_history(binding_id, position))
 
     async def list_conflicts(self, binding_id: int) -> list[ObjectConflict]:
@@ -502,12 +509,15 @@ class OwnershipQueries:
             nodes[key] = [*earlier, node_id]
         return nodes
 
+    async def _read_position_and_precedence(self, binding_id: int) -> tuple[int, Precedence]:
+        """Return the projected position and the last precedence. Rows that are read afterwards may be newer."""
+        position, policy = await self._session.fetch_one("position_and_policy", binding_id)
+        return position, parse_precedence(policy)
+
     async def _catch_up_with_base(self, binding_id: int) -> Base | None:
-        base = await read_base(self._session, binding_id)
-        if base is not None and base.binding_id is not None:
-            await self._projections.catch_up(base.binding_id)
-        await self._projections.catch_up(binding_id)
-        return base
+        if self._projections.is_projector:
+            return await self._projections.update_with_base(binding_id, wait=False)
+        return await read_base(self._session, binding_id)
 
 
 def _narrow_to_page(counts: Sequence[ValueCount], start: int, limit: int) -> tuple[list[ValueCount], int]:

@@ -4,7 +4,7 @@ The state of a Proposed Change is read directly from the event log. The derived 
 because other database roles can modify those tables.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from dataclasses import dataclass
 
 from ledger.database.connections import Session
@@ -47,8 +47,7 @@ class ProposalQueries:
 
         The projections say where to look. If they are behind or wrong, a branch only stays longer.
         """
-        expiring = await self._session.fetch_value("expiring_deliveries", binding_id, retention_days)
-        latest = await self._session.fetch_value("latest_deliveries", binding_id)
+        expiring, latest = await self._session.fetch_one("expiring_and_latest_deliveries", binding_id, retention_days)
         proposals = await self.read(binding_id, {*expiring, *latest})
         return [proposal for proposal in proposals if not proposal.is_branch_removed]
 
@@ -79,8 +78,12 @@ class ProposalQueries:
 
     async def find_proposed_claims(self, binding_id: int, source: str) -> dict[str, Proposal]:
         """Return the nodes that the other sources will claim after a merge, each with such a proposal."""
+        return await self.read_claims(binding_id, await self.list_rivals(binding_id, source))
+
+    async def read_claims(self, binding_id: int, rivals: Iterable[Proposal]) -> dict[str, Proposal]:
+        """Return the nodes that some proposals will claim after a merge, each with such a proposal."""
         proposals = {}
-        for proposal in await self.list_rivals(binding_id, source):
+        for proposal in rivals:
             plan = await self._plans.read(binding_id, proposal.run_id)
             proposals.update(dict.fromkeys(collect_claimed_nodes(plan), proposal))
         return proposals

@@ -11,7 +11,6 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import NamedTuple
 
-from ledger.core.binding import DestinationBinding
 from ledger.core.principal import ProofFields
 from ledger.database.connections import Session
 from ledger.database.plans import StoredArtifact
@@ -88,10 +87,6 @@ class UploadQueries:
         """Return whether a commit has the digest or the run ID of an upload whose uploader is proven."""
         digest = bytes.fromhex(commit.artifact_digest)
         return bool(await self._session.fetch_value("names_upload", digest, commit.run_id))
-
-    async def has_uncommitted(self, binding: DestinationBinding, source: str) -> bool:
-        """Return whether a source has uploaded a new plan since its last commit reached the inbox."""
-        return bool(await self._session.fetch_value("has_uncommitted_upload", binding.url, binding.branch, source))
 
     async def count_uncommitted(self, commit: PlanCommit) -> int:
         """Return how many other uploads of a commit's token have no commit in the inbox."""

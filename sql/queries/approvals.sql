@@ -25,13 +25,11 @@ select array(
     order by last.position);
 
 -- name: rejected_runs
--- The runs of the sources $2, or of any if that is null, that have ever been rejected.
+-- The runs of binding $1 that have ever been rejected.
 select array(
     select r.run_id from ledger.event r
     where r.binding_id = $1 and r.kind = 'plan.rejected'
       and r.position > (select start_position from ledger.present_life where binding_id = $1)
-      and ($2::text[] is null or (select i.source from ledger.inbox i
-                                  where i.binding_id = $1 and i.run_id = r.run_id and i.kind = 'commit') = any($2))
     order by r.position);
 
 -- name: runs_narrowed_after_approval

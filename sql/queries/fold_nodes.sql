@@ -97,6 +97,16 @@ select body::json #>> '{freshness,result}' from ledger.event
 where binding_id = $1 and run_id = $2 and position < $3 and kind in ('run.started', 'run.resumed')
 order by position desc limit 1;
 
+-- name: fold_read_rules
+-- The policy of binding $1 at position $2 and, on a branch, its base there, and how far that base has been projected.
+select (select body from @policy_at($1, $2) policy) as policy, parent.binding_id as base_id,
+       parent.position as base_position, coalesce(@projected_position(parent.binding_id), 0) as projected_position
+from (select) one_row left join @base_at($1, $2) parent on true;
+
+-- name: fold_read_run
+select @last_applied_start(:binding_id, :source, :position) as previous_start,
+       @fold_read_freshness(:log_binding_id, :run_id, :log_position) as freshness;
+
 -- name: fold_read_updates
 -- The coverage lines of plan $1 that update one of the nodes $2. This scans the plan, and only steps need it.
 select line from ledger.plan_coverage

@@ -14,6 +14,12 @@ select frozen_binding_id, url, branch, position, recorded_at, body from ledger.s
 where binding_id = $1 and stops_all_writes
 order by frozen_binding_id, position;
 
+-- name: is_destination_frozen
+-- Whether a freeze stops all writes to the binding with URL $1 and branch $2.
+select exists (
+    select from ledger.binding destination
+    where (destination.url, destination.branch) = ($1, $2) and exists @freezes_of_binding(destination.id));
+
 -- name: freezes
 -- The same for every binding that is itself frozen.
 select f.frozen_binding_id, f.url, f.branch, f.position, f.recorded_at, f.body

@@ -24,6 +24,13 @@ where binding_id = $1 and state = 'open' and kind <> 'stop'
   and $2 = (select source from ledger.inbox where (binding_id, run_id, kind) = ($1, queued.run_id, 'commit'))
 order by inbox_id;
 
+-- name: queue_state
+-- The fields of QueueState for run $2 of binding $1.
+select exists (select from @open_commands($1) command where run_id = $2 and kind <> 'stop') as is_queued,
+       not exists (select from @open_commands($1) command where run_id <> $2) as is_alone,
+       @has_reported_loss($1) as has_reported_loss,
+       exists @freezes_of_binding($1) as is_frozen;
+
 -- name: commands
 -- Up to $3 commands of a binding before inbox ID $2, newest first.
 select inbox_id, command_id, kind, run_id, state, body, position, received_at, closed_at

@@ -4,6 +4,7 @@
 select b.head_position, b.head_hash, clock_timestamp() as seen_at, pg_is_in_recovery() as is_standby,
        (select ledger_id::text from ledger.installation) as ledger_id,
        (select applied_at from ledger.schema_migration order by version limit 1) as created_at,
+       @has_reported_loss(b.id) as has_reported_loss,
        array(
            select case
                when exists (select from ledger.event e
@@ -30,6 +31,10 @@ select ledger.report_lost_head(:url, :branch, :position, :hash, :seen_at, :origi
 select b.url, b.branch, lost.position, lost.hash, lost.seen_at, lost.origin
 from ledger.open_loss lost join ledger.binding b on b.id = lost.binding_id
 order by b.id, lost.position desc, lost.origin;
+
+-- name: has_reported_loss
+-- Whether a reported head stops the writers of binding $1.
+select exists (select from ledger.open_loss where binding_id = $1 and stops_writers);
 
 -- name: accept_loss
 -- action: accept the loss

@@ -264,6 +264,12 @@ left join lateral (
 ) merged on true
 where coalesce(merged.position, direct.position) is not null;
 
+-- name: drift_policies_and_heirs
+-- The on_drift settings of binding $1, and where else they come from: its transfers in order, and its default branch.
+select array(select array[source, on_drift] from @drift_policies($1) policy) as policies,
+       array(select array[source, recipient] from @transfers($1) transfer) as transfers,
+       (select binding_id from @base_at($1, null) parent) as base_id;
+
 -- name: transfers
 select position, body::json ->> 'source' as source, body::json ->> 'to' as recipient from ledger.effective_declaration
 where binding_id = $1 and kind = 'ownership.transferred' and body::json ->> 'to' is not null

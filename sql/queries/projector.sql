@@ -7,6 +7,11 @@ left join lateral (select * from ledger.projection_cursor where binding_id = b.i
 where b.id = $1 or $1::bigint is null and not b.is_dormant
 order by b.id;
 
+-- name: progress_and_base
+-- The progress of binding $1, and the binding of its default branch if it is another branch.
+select progress.*, parent.position is not null as is_branch, parent.binding_id as base_id
+from @projection_progress($1) progress left join @base_at($1, null) parent on true;
+
 -- name: create_cursor
 -- action: update the projections
 insert into ledger.projection_cursor (binding_id) values ($1) on conflict do nothing;

@@ -35,6 +35,9 @@ select array(
     where binding_id = $1 and details #>> '{proposal,is_branch_removed}' = 'false'
       and details #>> '{proposal,state}' = 'preparing');
 
+-- name: expiring_and_latest_deliveries
+select @expiring_deliveries($1, $2) as expiring, @latest_deliveries($1) as latest;
+
 -- name: proposing_bindings
 -- The bindings of the server with URL $1 that have had a proposal.
 select id from ledger.binding b

@@ -96,6 +96,8 @@ async def list_expired_proposals(ledger: Ledger, binding_id: int, retention_days
     would leave a branch behind for each attempt.
     """
     proposals = await ledger.proposals.list_expiring(binding_id, retention_days)
+    if not proposals:
+        return []
     queued = {command.run_id for command in await ledger.inbox.list_open_commands(binding_id)}
     expired = []
     for proposal in proposals:

@@ -113,8 +113,13 @@ class Backend(Protocol):
         ``position`` is that of the state's ownership. See ``ledger.ownership.partial``.
         """
 
-    async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
-        """Return the status of any source, which is empty if the ledger does not know it."""
+    async def read_source(
+        self, binding: DestinationBinding, source: str, *, needs_fingerprints: bool = True
+    ) -> SourceStatus:
+        """Return the status of any source, which is empty if the ledger does not know it.
+
+        Without ``needs_fingerprints``, they may be left out.
+        """
 
     async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:
         """Return whether the recorded policy requires approval for a source's deletes, apart from exempt kinds."""

@@ -89,7 +89,13 @@ class RemoteBackend:
         arguments = {"binding": binding, "source": source, "position": position, "node_ids": node_ids}
         return await self._call("ownership-of-others", dict[str, str], **arguments)
 
-    async def read_source(self, binding: DestinationBinding, source: str) -> SourceStatus:
+    async def read_source(
+        self,
+        binding: DestinationBinding,
+        source: str,
+        *,
+        needs_fingerprints: bool = True,
+    ) -> SourceStatus:
         return await self._call("source", SourceStatus, binding=binding, source=source)
 
     async def deletes_need_approval(self, binding: DestinationBinding, source: str) -> bool:

@@ -229,6 +229,8 @@ async def naming_freeze(freezes: FreezeQueries, binding_id: int) -> AsyncIterato
 
 async def refuse_if_frozen(ledger: Ledger, commit: PlanCommit) -> None:
     """Raise ``DestinationFrozenError`` if the inbox would, but before the plan is uploaded or the commit published."""
+    if not await ledger.freezes.is_frozen(commit.binding):
+        return
     row = await ledger.bindings.get(commit.binding)
     if row is not None and await ledger.inbox.get_run_commit(row.id, commit.run_id) is None:
         async with _recording_refusal(ledger.syncs, commit):
@@ -365,9 +367,14 @@ async def match_run_binding(context: Context, run_id: str, target: Target) -> Bi
     raise UsageError(f"{message}.", next_action="name the run's destination with --url and --branch")
 
 
-async def build_receipt(ledger: Ledger, row: BindingRow, run_id: str, stored: inbox.StoredCommand | None) -> Receipt:
-    """Return the receipt of a command in the inbox. Without ``stored``, it only identifies the run."""
-    commit = await ledger.inbox.get_run_commit(row.id, run_id)
+async def build_receipt(
+    ledger: Ledger, row: BindingRow, run_id: str, stored: inbox.StoredCommand | None, commit: PlanCommit | None = None
+) -> Receipt:
+    """Return the receipt of a command in the inbox. Without ``stored``, it only identifies the run.
+
+    ``commit`` is the run's commit in the inbox, if the caller has it.
+    """
+    commit = commit or await ledger.inbox.get_run_commit(row.id, run_id)
     return Receipt(
         run_id=run_id,
         commit_id=None if commit is None else commit.commit_id,
@@ -459,9 +466,10 @@ async def send_commit(context: Context, commit: PlanCommit, destination: Destina
         binding_id = await ledger.bindings.register(commit.binding)
         row = await _get_binding(ledger.bindings, binding_id)
     async with _recording_refusal(ledger.syncs, commit):
-        stored = await ledger.inbox.submit_commit(row.id, commit)
+        stored = await ledger.inbox.submit_commit_to(row, commit)
     await context.witness.check(ledger, commit.binding)  # This saves a receipt that covers the commit.
-    return await build_receipt(ledger, row, commit.run_id, stored)
+    # Only a commit that has lost a race can differ from the stored one.
+    return await build_receipt(ledger, row, commit.run_id, stored, commit if stored.first else None)
 
 
 async def _repeat_or_resume(

@@ -58,7 +58,7 @@ async def wait_for_queued_runs(
             run = await wait_for_run(context, run_id, WaitOptions(detach=give_up, may_write=wait.may_write), target)
             if not run.is_pending:
                 context.reporter.info(f"Run {run_id} {run.phrase}.")
-            status = await get_backend(context).read_source(binding, source.name)
+            status = await get_backend(context).read_source(binding, source.name, needs_fingerprints=False)
             queued_runs = status.queued_runs
             if wait.is_interrupted:
                 raise PassInterruptedError(

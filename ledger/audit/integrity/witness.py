@@ -36,7 +36,7 @@ from ledger.database.errors import LedgerPermissionError
 from ledger.events.bodies.destination import Checkpoint
 from ledger.plan.files import write_durably
 from ledger.store.ledger import Ledger
-from ledger.store.lost_events import KnownHead, select_highest
+from ledger.store.lost_events import Comparison, KnownHead, select_highest
 
 _log = structlog.get_logger(__name__)
 
@@ -68,10 +68,11 @@ class Witness:
             OtherLedgerError: The only missing heads are foreign.
         """
         binding = binding.normalised()
-        head, lost = await self._compare(ledger, binding, others)
-        await _report(ledger, lost)
-        await require_no_loss(ledger, binding, lost)
-        return head
+        comparison = await self._compare(ledger, binding, others)
+        if comparison.lost or comparison.has_reported_loss:
+            await _report(ledger, comparison.lost)
+            await require_no_loss(ledger, binding, comparison.lost)
+        return comparison.head
 
     async def check_changed_logs(self, ledger: Ledger) -> list[KnownHead]:
         """Check each log whose head is not the remembered one, and return the lost heads that stop writers.
@@ -85,10 +86,10 @@ class Witness:
             remembered = {head.hash for head in self._heads[binding]}
             if remembered == {hashes.get(binding)}:
                 continue
-            present, lost = await self._compare(ledger, binding)
-            await _report(ledger, lost)
-            foreign += [head for head in lost if head.is_foreign]
-            if binding not in hashes and not lost and self._heads[binding] == {present}:
+            comparison = await self._compare(ledger, binding)
+            await _report(ledger, comparison.lost)
+            foreign += [head for head in comparison.lost if head.is_foreign]
+            if binding not in hashes and not comparison.lost and self._heads[binding] == {comparison.head}:
                 del self._heads[binding]
         return foreign + [head for head in await ledger.losses.list_lost_heads() if head.origin != "topic"]
 
@@ -96,8 +97,8 @@ class Witness:
         """Return all lost heads that were reported or that this host knows, highest first. This reports nothing."""
         found = await ledger.losses.list_lost_heads()
         for binding in await asyncio.to_thread(self._list_saved_bindings) | self._heads.keys():
-            _, lost = await self._compare(ledger, binding)
-            found += lost
+            comparison = await self._compare(ledger, binding)
+            found += comparison.lost
         return sorted(found, key=lambda head: head.position, reverse=True)
 
     async def remember(self, head: KnownHead) -> None:
@@ -107,8 +108,8 @@ class Witness:
 
     async def _compare(
         self, ledger: Ledger, binding: DestinationBinding, others: Collection[KnownHead] = ()
-    ) -> tuple[KnownHead | None, list[KnownHead]]:
-        """Return the present head and the lost heads. If none is lost, the present head replaces the checked heads."""
+    ) -> Comparison:
+        """Compare a log with the known heads. If none is lost, the present head replaces the checked heads."""
         remembered = set(self._heads.get(binding, ()))
         receipts = await asyncio.to_thread(self._read_receipts, binding)
         known = [*remembered, *receipts.values(), *others]
@@ -123,7 +124,7 @@ class Witness:
             self._heads[binding] -= remembered
             self._heads[binding].add(comparison.head)
             await asyncio.to_thread(self._save_receipt, comparison.head, replaces=receipts)
-        return comparison.head, list(comparison.lost)
+        return comparison
 
     async def _read_last_checkpoint(self, ledger: Ledger, binding: DestinationBinding) -> list[KnownHead]:
         """Return the head of the highest checkpoint that is not abandoned, if there is one."""
