@@ -88,8 +88,8 @@ async def record_policy(
         declared["precedence"] = resolve_precedence(settings.precedence, schema)
 
     record = await policies.read_record(lease.binding_id)
-    base_id = base.id if base else None
-    policy = await policies.resolve(lease.binding_id, record, base_id, inherits=settings.inherits_policy)
+    base_record = None if base is None else await policies.read_record(base.id)
+    policy = await policies.resolve(record, base_record, inherits=settings.inherits_policy)
     if is_worker_start and declared:
         if policy.set_by == "default_branch" and (former := await policies.get_worker_policy(lease.binding_id)):
             # The branch inherited a policy only because its own worker was not running.

@@ -12,7 +12,6 @@ from ledger.app.context import Context, ledger_exists
 from ledger.app.destinations import read_destination
 from ledger.app.settings import DestinationSettings
 from ledger.core.binding import DEFAULT_BRANCH, DestinationBinding
-from ledger.database.log import UNREGISTERED_ID
 from ledger.events.bodies.policy import ApprovalRules, PolicyChanged, Precedence
 from ledger.ownership.precedence import resolve_precedence
 
@@ -50,13 +49,8 @@ async def read_recorded_policy(context: Context, binding: DestinationBinding) ->
     ledger = await context.get_ledger()
     entry = context.settings.find_entry(binding)
     base_name = entry.branch if entry is not None and entry.covers_other_branches else DEFAULT_BRANCH
-    row, base = await ledger.bindings.get_with_base(binding, None if base_name == binding.branch else base_name)
-    if row is None and base is None:
-        return None
-    inherits = not context.settings.has_own_entry(binding)
-    binding_id = row.id if row else UNREGISTERED_ID
-    base_id = base.id if base else None
-    return await ledger.policies.read(binding_id, base_id, inherits=inherits)
+    base_branch = None if base_name == binding.branch else base_name
+    return await ledger.policies.find(binding, base_branch, inherits=not context.settings.has_own_entry(binding))
 
 
 async def deletes_need_approval(context: Context, binding: DestinationBinding, source: str) -> bool:

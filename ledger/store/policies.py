@@ -2,7 +2,9 @@
 
 from typing import NamedTuple
 
+from ledger.core.binding import DestinationBinding
 from ledger.database.connections import Record, Session
+from ledger.database.log import UNREGISTERED_ID
 from ledger.events.bodies.policy import PolicyChanged, Precedence
 from ledger.lifecycle.policy_comparison import inherit_policy
 
@@ -16,6 +18,7 @@ class PolicyRecord(NamedTuple):
         approve_deletes: The sources whose present schedule makes their deletes wait.
     """
 
+    binding_id: int
     position: int
     policy: PolicyChanged
     approve_deletes: list[str]
@@ -34,24 +37,35 @@ class PolicyQueries:
         the default branch applies to each branch for which no worker has an entry. Any other policy of the default
         branch applies only to a branch that ``inherits`` and has no policy yet.
         """
-        return await self.resolve(binding_id, await self.read_record(binding_id), base_id, inherits=inherits)
+        record = await self.read_record(binding_id)
+        base = None if base_id is None else await self.read_record(base_id)
+        return await self.resolve(record, base, inherits=inherits)
+
+    async def find(
+        self, binding: DestinationBinding, base_branch: str | None, *, inherits: bool
+    ) -> PolicyChanged | None:
+        """Return the same as :meth:`read` for a destination, or None if neither of the branches is registered."""
+        url = binding.normalised().url
+        rows = await self._session.fetch_all("policy_records_of_branches", url, [binding.branch, base_branch])
+        if not rows:
+            return None
+        records = {row["branch"]: _parse_record(row) for row in rows}
+        unregistered = PolicyRecord(UNREGISTERED_ID, 0, PolicyChanged(precedence=Precedence()), [])
+        return await self.resolve(
+            records.get(binding.branch, unregistered), records.get(base_branch), inherits=inherits
+        )
 
     async def read_record(self, binding_id: int) -> PolicyRecord:
         """Return what a binding has recorded itself."""
-        row = await self._session.fetch_one("policy_record", binding_id)
-        position, policy = _parse_policy(row)
-        return PolicyRecord(position, policy, row["approve_deletes"])
+        return _parse_record(await self._session.fetch_one("policy_record", binding_id))
 
-    async def resolve(
-        self, binding_id: int, record: PolicyRecord, base_id: int | None, *, inherits: bool
-    ) -> PolicyChanged:
-        """Return the same as :meth:`read`, for a caller that has the binding's ``record``."""
+    async def resolve(self, record: PolicyRecord, base: PolicyRecord | None, *, inherits: bool) -> PolicyChanged:
+        """Return the same as :meth:`read`, from the records of a binding and of its default branch."""
         policy = record.policy
         sources = set(record.approve_deletes)
-        if base_id is not None:
-            base = await self.read_record(base_id)
+        if base is not None:
             if policy.set_by == "default_branch" or (policy.set_by is None and base.policy.set_by == "worker"):
-                policy = inherit_policy(base.policy, await self.get_worker_policy(binding_id))
+                policy = inherit_policy(base.policy, await self.get_worker_policy(record.binding_id))
             elif inherits and record.position == 0:
                 policy = base.policy.model_copy(update={"deliver": "direct"})
             if inherits or policy.set_by == "default_branch":
@@ -70,6 +84,11 @@ class PolicyQueries:
     async def list_declared_branches(self, url: str) -> list[str]:
         """Return the branches of a server whose present policy comes from an entry of their own in a worker."""
         return [row["branch"] for row in await self._session.fetch_all("declared_branches", url)]
+
+
+def _parse_record(row: Record) -> PolicyRecord:
+    position, policy = _parse_policy(row)
+    return PolicyRecord(row["binding_id"], position, policy, row["approve_deletes"])
 
 
 def _parse_policy(row: Record | None) -> tuple[int, PolicyChanged]:

@@ -160,9 +160,9 @@ def binding() -> DestinationBinding:
     return DestinationBinding(url="http://infrahub.example", branch=f"test-{uuid.uuid4().hex[:12]}")
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="session")
 def reused_ledger(postgres: PostgresServer) -> Iterator[ReusedLedger]:
-    """Make ``private_dsns`` cheaper: the tests of a file that use this fixture take turns with one database."""
+    """Make ``private_dsns`` cheaper: the tests that use this fixture take turns with one database."""
     ledger = ReusedLedger(postgres)
     yield ledger
     ledger.close()

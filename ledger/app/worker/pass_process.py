@@ -38,12 +38,14 @@ _log = structlog.get_logger(__name__)
 
 PRELOADED_MODULES = (
     "ledger.app.worker.scheduler",
+    "ledger.app.worker.preload",
     "ledger.app.planning.plans",
     "ledger.infrahub.sdk",
     "producers.sources.files",
     "producers.sources.rest",
     "consumers.writer.writer",
     "anyio._backends._asyncio",
+    "filelock.asyncio",
     "httpcore",
     "networkx",
     "typer",

@@ -97,6 +97,12 @@ async def test_writer_never_decides_on_projections_that_are_behind(
     sources: Sources, real: RealWriter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Projector, "catch_up", AsyncMock())  # As if each writer died right after its run.
+    update = Projector.update_with_base
+
+    async def update_only_when_waiting(projector: Projector, binding_id: int, *, wait: bool) -> Any:
+        return await update(projector, binding_id, wait=True) if wait else None
+
+    monkeypatch.setattr(Projector, "update_with_base", update_only_when_waiting)
     await sources.write("first", manufacturer("M", description="theirs"))
     binding_id = await real.binding_id()
     assert (await real.ledger.projections.get_lags(binding_id))[binding_id] > 0

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import ledger
-from ledger.database.queries import bind_query, load_queries, number_parameters
+from ledger.database.queries import bind_query, expand_subqueries, load_queries, number_parameters
 
 OPTIONS_OF_A_CALL = {"action", "retry_for"}
 REFUSAL = {"topic": "commits", "partition": 0, "offset": 7, "digest": None}
@@ -86,3 +86,21 @@ def test_repeated_name_keeps_its_number() -> None:
 )
 def test_colon_in_other_syntax_is_no_parameter(text: str) -> None:
     assert number_parameters(f"{text} :id 'end'") == (f"{text} $1 'end'", ("id",))
+
+
+def expand(text: str, **queries: str) -> str:
+    return " ".join(expand_subqueries(text, queries).split())
+
+
+def test_subquery_gets_its_arguments_all_at_once() -> None:
+    assert expand("select @minus($2, $1)", minus="select $1 - $2;") == "select ( select $2 - $1 )"
+
+
+def test_subquery_can_use_another() -> None:
+    expanded = expand("select @outer(b.id)", outer="select @double($1);", double="select 2 * $1;")
+    assert expanded == "select ( select ( select 2 * b.id ) )"
+
+
+def test_containment_operators_are_no_subqueries() -> None:
+    text = "select a @> to_jsonb(b), a <@ to_jsonb(b)"
+    assert expand(text) == text
