@@ -222,10 +222,6 @@ def _cover_spared_nodes(context: PlanningContext, plan: DeletePlan) -> Iterator[
         )
 
 
-_BLANK_LINE = CoverageLine.model_construct(kind="", identity={}, action="none")
-"""Pydantic is slow to fill in the defaults without validation, so that is done only once."""
-
-
 class _LineBuilder:
     """Builds the lines that belong to a mapping entry. Only the lines of a ``DeletePlan`` have no entry."""
 
@@ -234,7 +230,8 @@ class _LineBuilder:
         self._problems = problems
         self._kind_tiers = _compute_kind_tiers(context.mapping)
         # The fields that all lines of a mapping entry share. Most lines are copies of these with an identity.
-        blank = _BLANK_LINE.model_copy(update={"providers": context.providers})
+        # Pydantic is slow to fill in the defaults without validation, so that is done only once.
+        blank = CoverageLine.model_construct(kind="", identity={}, action="none", providers=context.providers)
         self._base_lines = {entry.index: self._build_base_line(blank, entry) for entry in context.mapping.entries}
         self._templates = {index: LineTemplate(line) for index, line in self._base_lines.items()}
         # Documents and reverts add to the lines of unchanged objects, and ``--only`` selects and explains them.

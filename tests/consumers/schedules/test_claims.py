@@ -12,6 +12,8 @@ from ledger.lifecycle.sync_status import SyncTarget
 from ledger.store.ledger import Ledger
 from tests.support.ledgers.store import connection_to
 
+pytestmark = pytest.mark.usefixtures("reused_ledger")
+
 PAST, FUTURE = datetime(2000, 1, 1, tzinfo=UTC), datetime(2999, 1, 1, tzinfo=UTC)
 TARGET = SyncTarget("tags", "http://infrahub", "main")
 

@@ -40,7 +40,7 @@ class Dashboard:
 
 
 @pytest.fixture
-async def dashboard(private_dsns: dict[str, str]) -> AsyncIterator[Dashboard]:
+async def dashboard(reused_ledger: object, private_dsns: dict[str, str]) -> AsyncIterator[Dashboard]:
     async with recorder(private_dsns) as recording, served(private_dsns) as server:
         yield Dashboard(server, Tags(recording))
 

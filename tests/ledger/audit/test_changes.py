@@ -32,6 +32,8 @@ from tests.support.ledgers.tags import Tags, claim, delete_tags
 from tests.support.ledgers.tampering import edit
 from tests.support.plans.operations import create, update
 
+pytestmark = pytest.mark.usefixtures("reused_ledger")
+
 
 @pytest.fixture(autouse=True)
 def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -37,6 +37,8 @@ from tests.support.plans.sandbox_schema import attribute, kind, relationship
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.web.api import BASE, served
 
+pytestmark = pytest.mark.usefixtures("reused_ledger")
+
 ALLOW = Policy(allow_deletes=True)
 PORTS = relationship("ports", "LabPort", "host", cardinality="many", kind="Component", on_delete="cascade")
 HOST = relationship("host", "LabHost", "host", kind="Parent", optional=False, min_count=1, max_count=1)

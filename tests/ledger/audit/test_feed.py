@@ -20,6 +20,8 @@ from tests.support.ledgers.recorded_runs import BINDING, RecordedPlan, Recorder,
 from tests.support.ledgers.tags import RED, Tags, delete_tags
 from tests.support.plans.operations import create, one, update
 
+pytestmark = pytest.mark.usefixtures("reused_ledger")
+
 
 @pytest.fixture(autouse=True)
 def _small_pages(monkeypatch: pytest.MonkeyPatch) -> None:

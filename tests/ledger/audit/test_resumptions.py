@@ -24,6 +24,8 @@ from tests.support.ledgers.branches import close_branch, open_branch
 from tests.support.ledgers.change_reports import ALL, read, read_report, select
 from tests.support.ledgers.recorded_runs import BINDING, Recorder
 
+pytestmark = pytest.mark.usefixtures("reused_ledger")
+
 PLAN = make_covered_plan("run-1", "netbox", [tag(name) for name in ("red", "blue", "green", "pink")], message="CHG-5")
 FIRST, SECOND, THIRD, FOURTH = (operation.identity["name"] for operation in PLAN.operations)
 RHODA, TOM = Principal(name="rhoda", proof="token"), Principal(name="tom")
