@@ -4,7 +4,7 @@ The *surroundings* of some deletes are the removed objects, the objects linked t
 For a cable, these are the cable, its ports, their devices, and the racks and sites of the devices. They decide whether
 the cable is deleted on its own, waits for its switch, or stays.
 
-Both systems are read in full instead if there are more than ``MAX_SURROUNDINGS`` such objects, or if their rows cannot
+Both systems are read in full instead if that costs little more than reading the surroundings, or if their rows cannot
 be fetched by id, as with ``for_each``, ``id_column`` or ``track_renames: false``. If the source was read in full
 anyway, as a file is, only the objects in Infrahub are checked.
 
@@ -25,7 +25,8 @@ from producers.planner.deletes.containment import belongs_to_peer
 from producers.planner.model import PlanningContext
 from producers.sources.cache import SurroundingRows
 
-MAX_SURROUNDINGS = 1000
+_MIN_SURROUNDINGS_LIMIT = 1000
+"""Up to this many objects are read by id, however small the inventory is. That takes only a few requests."""
 
 
 def find_surroundings(context: PlanningContext, removed: Sequence[RemovedObject]) -> set[PeerPointer]:
@@ -34,6 +35,8 @@ def find_surroundings(context: PlanningContext, removed: Sequence[RemovedObject]
     Raises:
         FullReadRequiredError: There are too many to read them by id.
     """
+    # As in both caches, reading by id is cheaper than a full read for up to half of the objects.
+    limit = max(_MIN_SURROUNDINGS_LIMIT, len(context.destination.nodes) // 2)
     found = set()
     for item in removed:
         found.add(PeerPointer(item.kind, item.id))
@@ -42,7 +45,7 @@ def find_surroundings(context: PlanningContext, removed: Sequence[RemovedObject]
     composition = Composition(context.schema)
     pending = list(found)
     while pending:
-        if len(found) > MAX_SURROUNDINGS:
+        if len(found) > limit:
             raise FullReadRequiredError("the plan's deletes concern many objects")
         holder = pending.pop()
         node = context.destination.nodes.get(holder.id)

@@ -222,13 +222,18 @@ async def test_exempt_delete_beside_a_waiting_one_keeps_its_full_read(net: Netwo
     assert run.destination_read == "full"
 
 
-async def test_deletes_with_large_surroundings_keep_their_full_read(
-    net: Network, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(("cables", "read"), [(2, "incremental"), (4, "full")])
+async def test_deletes_keep_their_full_read_if_their_surroundings_are_most_of_the_inventory(
+    net: Network, monkeypatch: pytest.MonkeyPatch, cables: int, read: str
 ) -> None:
-    monkeypatch.setattr(surroundings, "MAX_SURROUNDINGS", 5)  # The cable has two ports, two switches and a site.
-    net.delete(CABLES, net.cables[1])
+    monkeypatch.setattr(surroundings, "_MIN_SURROUNDINGS_LIMIT", 5)
+    for number in range(1, cables + 1):  # Each cable has two ports and two switches, out of 33 objects.
+        net.delete(CABLES, net.cables[number])
 
-    assert (await net.plan()).source_read == "full"
+    run = await net.plan()
+
+    assert run.source_read == read
+    assert run.destination_read == read
 
 
 async def test_delete_of_a_row_without_a_recorded_id_keeps_its_full_read(net: Network) -> None:
