@@ -23,6 +23,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from ledger.core.attribute_kinds import ValueType
+from ledger.core.distinct import once_per_value
 from ledger.core.schema import Attribute
 from ledger.plan.canonical import canonical_identity, canonical_json_bytes, canonical_json_text
 from ledger.plan.errors import InvalidPlanError, SchemaMismatchError, UnserializablePayloadValueError
@@ -113,6 +114,7 @@ class TableWriter:
         self._path = path
         self._nulls = dict.fromkeys(columns)
         self._json_columns = [name for name, type_ in columns.items() if type_ is ColumnType.JSON]
+        self._encode = once_per_value(canonical_json_text)  # Many rows have the same links.
         self._types = {name: type_.value for name, type_ in columns.items() if type_ is not ColumnType.JSON}
         self._extracted_at = extracted_at or datetime.now(UTC)
         self._schema = _build_schema(columns)
@@ -144,7 +146,7 @@ class TableWriter:
         stored = {**self._nulls, **row, SOURCE_ID_COLUMN: source_id, TOMBSTONE_COLUMN: False}
         for name in self._json_columns:
             if stored[name] is not None:
-                stored[name] = canonical_json_text(stored[name])
+                stored[name] = self._encode(stored[name])
         self._rows.append(stored)
         if len(self._rows) >= BATCH_ROWS:
             self._flush()

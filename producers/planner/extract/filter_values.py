@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 from ledger.plan.values import is_blank
 from producers.config.filters import CompiledFilter
-from producers.config.paths import PathValues, follow_path
+from producers.config.paths import ColumnPath, PathValues, follow_path
 
 _LIST_OPERATIONS = {
     "==": "in",
@@ -60,6 +60,11 @@ class ValueCheck:
         # The filter's texts that rows have in its field, and those that they have only under the other name.
         self._found: set[str] = set()
         self._found_elsewhere: set[str] = set()
+
+    def list_paths(self) -> list[ColumnPath]:
+        """Return the paths at which :meth:`observe` looks."""
+        path = self._condition.path
+        return [path] if self._other_name is None else [path, (*path[:-1], self._other_name)]
 
     def observe(self, columns: Mapping[str, Any], found: PathValues) -> None:
         """Note what a row has at the filter's path."""

@@ -35,4 +35,6 @@ syncs have the default settings.
 * ``campaign`` is ``make fuzz``. It shrinks and repeats failures.
 
 ``small_world`` is a separate check, which tries every short history of three switches instead of random ones.
+
+In both, ``tests.support.skipped_claims`` compares every claim that the planner skips the long way too.
 """

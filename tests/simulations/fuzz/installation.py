@@ -30,6 +30,7 @@ from tests.simulations.fuzz.serials import SERIAL_RULE
 from tests.support.harness.cli import TOKEN, CommandLine, accept_test_cluster
 from tests.support.servers.postgres import get_shared_server
 from tests.support.servers.sandbox import RunningSandbox
+from tests.support.skipped_claims import check_skipped_claims
 
 APPROVER = "grace"
 _SCHEMA_LIBRARY = ROOT / "tests/data/schema-library/schema-api.json.xz"
@@ -115,7 +116,12 @@ class Installation:
         self._write_settings(rules)
         variables = {"APPLY_LEDGER_DSN": self._postgres.dsn(database), "APPLY_LEDGER_WRITER__SETTLE_SECONDS": "0"}
         environment = CommandLine(self._work, self.sandbox, "main", self._work, variables).environment
-        with chdir(self._work), mock.patch.dict(os.environ, environment, clear=True), bypass_http(self.sandbox):
+        with (
+            chdir(self._work),
+            mock.patch.dict(os.environ, environment, clear=True),
+            bypass_http(self.sandbox),
+            check_skipped_claims(),
+        ):
             async with Context.open(load_settings()) as context:
                 yield context
 

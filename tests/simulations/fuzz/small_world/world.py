@@ -42,6 +42,7 @@ from tests.support.ledgers.table_copies import TableCopies
 from tests.support.servers.postgres import get_shared_server, reuse_query_plans
 from tests.support.servers.sandbox import RunningSandbox
 from tests.support.servers.sessions import close_sessions, keep_sessions
+from tests.support.skipped_claims import check_skipped_claims
 
 _BINDING_ID = 1
 _SHEETS_FOLDER = "inventory"
@@ -277,6 +278,7 @@ async def open_world(folder: Path, variant: Variant) -> AsyncIterator[World]:
         stack.enter_context(chdir(folder))
         stack.enter_context(mock.patch.dict(os.environ, cli.environment, clear=True))
         stack.enter_context(bypass_http(sandbox))
+        stack.enter_context(check_skipped_claims())
         context = await stack.enter_async_context(Context.open(load_settings()))
         token = await create_token(context, APPROVER, Role.APPROVER)
         world = World(context, sandbox, tables, folder, SecretStr(token.text), variant, LedgerClock(monkeypatch))
