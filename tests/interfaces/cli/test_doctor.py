@@ -43,10 +43,10 @@ def report_permissions(monkeypatch: pytest.MonkeyPatch, *identifiers: str) -> No
         scope, fields = parse_permission(identifier)
         report[f"{scope}_permissions"]["edges"].append({"node": fields})
 
-    async def answer(gateway: InfrahubGateway, query: str, *arguments: Any) -> Mapping[str, Any]:
+    async def answer(gateway: InfrahubGateway, query: str, *arguments: Any, **options: Any) -> Mapping[str, Any]:
         if query.startswith("query Permissions"):
             return {"InfrahubPermissions": report}
-        return await read(gateway, query, *arguments)
+        return await read(gateway, query, *arguments, **options)
 
     monkeypatch.setattr(InfrahubGateway, "read", answer)
 
