@@ -6,7 +6,7 @@ ids are unique, every allocation then fails. Conversely, a tracked number can be
 if the write also *detaches* it.
 
 A pool tracks an attribute on all branches at once, so some numbers cannot be written safely. The planner reports those
-as problems. The writer decides again before each write, because the pools may have changed since.
+as problems. The writer applies the same rule to each write, with the pools as its run has read them.
 """
 
 from collections import defaultdict
