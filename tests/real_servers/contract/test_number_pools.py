@@ -60,7 +60,8 @@ class Vlans:
         return data["LabVlanCreate"]["object"]["vid"]["value"] - self.first
 
     def list_problems(self):
-        status = json.loads(self.program.run("status", f"vlans-{self.first}"))
+        sync = (f"vlans-{self.first}", self.program.branch.name)
+        [status] = [item for item in json.loads(self.program.run("status")) if (item["name"], item["branch"]) == sync]
         return [problem["key"] for problem in status["problems"]]
 
     def read(self):
