@@ -39,7 +39,7 @@ from ledger.infrahub.errors import (
 from ledger.infrahub.gateway import DispatchGuard, InfrahubGateway, TransportFactory, open_gateway
 from ledger.infrahub.mutations import Mutation, Peers
 from ledger.infrahub.nodes import READ_BATCH_SIZE, FieldSelection, NodeReader
-from ledger.infrahub.number_pools import NumberPools, UnsafeNumber, list_number_writes
+from ledger.infrahub.number_pools import Attach, NumberPools, UnsafeNumber, list_number_writes
 from ledger.infrahub.peers import InfrahubPeerResolver
 from ledger.infrahub.reader import InfrahubReader
 from ledger.infrahub.responses import REFUSALS, Exchange, ResponseCause, classify, suggest_next_action
@@ -166,7 +166,8 @@ class InfrahubWriteSurface(PlannedWriteDestination):
             if isinstance(verdict, UnsafeNumber):
                 message = f"Could not {operation.action} {self._format(operation)}: {verdict.reason}."
                 raise ProvenUnwrittenError(message, next_action=verdict.next_action)
-            mutation = mutations.set_pool(mutation, write.attribute, verdict.pool_id)
+            pool_id = verdict.pool_id if isinstance(verdict, Attach) else None
+            mutation = mutations.set_pool(mutation, write.attribute, pool_id)
         return mutation
 
     async def _write(self, operation: PlannedOperation, kind: Kind, mutation: Mutation) -> str:

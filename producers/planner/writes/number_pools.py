@@ -2,13 +2,11 @@
 
 from collections.abc import Sequence
 
-from ledger.infrahub.number_pools import NumberWrite, UnsafeNumber, list_number_writes
+from ledger.infrahub.number_pools import NumberWrite, PoolRisk, UnsafeNumber, list_number_writes
 from ledger.plan.report import Problem
 from producers.errors import PlanningError
 from producers.planner.model import Draft, PlanningContext
 from producers.planner.problems import Problems
-
-_NUMBER_POOL = "number pool"
 
 
 def block_unsafe_numbers(context: PlanningContext, drafts: Sequence[Draft], problems: Problems) -> None:
@@ -25,9 +23,9 @@ def block_unsafe_numbers(context: PlanningContext, drafts: Sequence[Draft], prob
         verdict = verdicts.get(write)
         if isinstance(verdict, UnsafeNumber):
             error = PlanningError(f"{draft.row.label}: {verdict.reason}.", next_action=verdict.next_action)
-            problems.block(draft.record, error, _NUMBER_POOL)
+            problems.block(draft.record, error, verdict.risk)
 
 
 def depends_on_number_pool(problem: Problem) -> bool:
     """Return whether a problem ends when a number pool changes, or a number on another branch."""
-    return problem.key.endswith(f":{_NUMBER_POOL}")
+    return any(problem.key.endswith(f":{risk}") for risk in PoolRisk)

@@ -1,5 +1,8 @@
 """Which writes attach a number to a pool, detach it or are not sent, on the sandbox."""
 
+import random
+from contextlib import suppress
+
 import pytest
 
 from ledger.infrahub.errors import OutcomeUnknownError, ProvenUnwrittenError
@@ -122,16 +125,103 @@ async def test_number_that_may_repeat_is_written_without_a_pool_that_cannot_trac
     assert get_last_input(pools)["weight"] == {"value": 1}
 
 
+@pytest.mark.parametrize(("written", "other"), [("staging", "main"), ("main", "staging")])
 @pytest.mark.parametrize("number", [None, 10, 500])
-async def test_number_does_not_leave_its_pool_on_another_branch(pools, number):
+async def test_number_does_not_leave_its_pool_while_another_branch_has_it(pools, number, written, other):
     low = add_pool(pools, "low", (1, 9))
     add_pool(pools, "high", (10, 19))
     node_id = await add_vlan(pools, vid=1)
     pools.sandbox.store.create_branch("staging")
 
-    with pytest.raises(ProvenUnwrittenError, match="only on the default branch"):
-        await change(pools, node_id, branch="staging", vid=number)
+    with pytest.raises(ProvenUnwrittenError, match=f"still has it on branch '{other}'"):
+        await change(pools, node_id, branch=written, vid=number)
     assert get_pool(pools, node_id) == low
+
+
+async def test_number_that_may_repeat_leaves_its_pool_only_on_the_default_branch(pools):
+    add_pool(pools, "weights", (1, 9), attribute="weight")
+    node_id = await add_vlan(pools, weight=1)
+    pools.sandbox.store.create_branch("staging")
+
+    with pytest.raises(ProvenUnwrittenError):
+        await change(pools, node_id, branch="staging", weight=500)
+    await change(pools, node_id, weight=500)
+
+    assert get_pool(pools, node_id, "weight") is None
+
+
+@pytest.mark.parametrize("values", [{}, {"number": None}])
+async def test_object_is_not_created_with_a_unique_default_that_a_pool_offers(pools, values):
+    add_pool(pools, "areas", (1, 9), kind="LabArea", attribute="number")
+
+    with pytest.raises(ProvenUnwrittenError, match="its default, 1"):
+        await pools.apply(create("LabArea", KEY, KEY | values))
+    assert pools.sandbox.journal.entries() == []
+
+
+async def test_number_is_not_reset_to_a_unique_default_that_its_pool_offers(pools):
+    add_pool(pools, "areas", (1, 9), kind="LabArea", attribute="number")
+    [node_id] = await pools.apply(create("LabArea", KEY, KEY | {"number": 2}))
+    operation = update("LabArea", KEY, KEY | {"number": None}, destination_id=node_id)
+
+    with pytest.raises(ProvenUnwrittenError, match="its default, 1"):
+        await pools.apply(PartialUpdate.model_construct(**dict(operation), observed={"number": 2}))
+
+
+async def test_number_that_is_unique_across_kinds_is_not_taken_from_another_kinds_pool(pools):
+    add_pool(pools, "paths", (1, 9), kind="LabPath", attribute="label")
+
+    with pytest.raises(ProvenUnwrittenError, match="tracks only LabPath"):
+        await pools.apply(create("LabTunnel", KEY, KEY | {"label": 1}))
+
+
+async def test_number_is_not_detached_if_the_default_branch_cannot_be_read(pools):
+    low = add_pool(pools, "low", (1, 9))
+    node_id = await add_vlan(pools, vid=1)
+    pools.sandbox.store.create_branch("staging")
+    pools.sandbox.faults.add(
+        FaultRule(answer=FaultAnswer.PERMISSION_DENIED, operation="query", contains="Numbers", branch="main")
+    )
+
+    with pytest.raises(OutcomeUnknownError):
+        await change(pools, node_id, branch="staging", vid=500)
+    assert get_pool(pools, node_id) == low
+
+
+async def test_default_outside_the_pools_is_left_to_the_server(pools):
+    add_pool(pools, "areas", (2, 9), kind="LabArea", attribute="number")
+
+    await pools.apply(create("LabArea", KEY, KEY))
+
+    assert "number" not in get_last_input(pools)
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_random_writes_on_several_branches_leave_every_number_of_a_pool_tracked(pools, seed):
+    chance = random.Random(seed)
+    store = pools.sandbox.store
+    pool_by_hundred = {1: add_pool(pools, "low", (100, 199)), 2: add_pool(pools, "high", (200, 299))}
+    branches = {"main": store.default_branch}
+
+    for step in range(25):
+        branch = chance.choice(sorted(branches))
+        existing = sorted(branches[branch].by_kind.get("LabVlan", {}).values(), key=lambda node: node.read("name"))
+        values = {"vid": chance.choice([100 + step, 200 + step, 500 + step])}
+        if chance.random() < 0.1:
+            store.create_branch(f"branch-{step}")
+            branches[f"branch-{step}"] = store.branches[f"branch-{step}"]
+        elif existing and chance.random() < 0.7:
+            node = chance.choice(existing)
+            key = {"name": node.read("name")}
+            with suppress(ProvenUnwrittenError):
+                await pools.apply(update("LabVlan", key, key | values, destination_id=node.id), branch=branch)
+        else:
+            key = {"name": f"vlan-{step}"}
+            await pools.apply(create("LabVlan", key, key | values), branch=branch)
+
+        for content in branches.values():
+            for node in content.by_kind.get("LabVlan", {}).values():
+                assert node.sources.get("vid") == pool_by_hundred.get(node.read("vid") // 100)
 
 
 async def test_run_notices_a_range_that_it_has_written_itself(pools):

@@ -32,7 +32,8 @@ ALLOCATE = """mutation($name: String!, $pool: String!) {
   LabVlanCreate(data: {name: {value: $name}, vid: {from_pool: {id: $pool}}}) { object { vid { value } } }
 }"""
 READ = "{ LabVlan { edges { node { id name { value } vid { value } } } } }"
-POOL_PROBLEM = "PlanningError:LabVlan:number pool"
+LEAVES_POOL = "PlanningError:LabVlan:number that leaves a pool"
+ENTERS_POOL = "PlanningError:LabVlan:number that enters a pool"
 DELETE_BRANCH = "mutation($name: String!) { BranchDelete(data: {name: $name}) { ok } }"
 
 
@@ -55,8 +56,8 @@ class Vlans:
         return json.loads(self.program.run("sync", "--config-file", "config.yml", "--yes", *options))
 
     def allocate(self, name):
-        """Take the pool's next number on the default branch, as a person would."""
-        data = self.program.branch.infrahub.query(ALLOCATE, {"name": f"{self.first}{name}", "pool": self.pool_id})
+        """Take the pool's next number on the source's branch, as a person would."""
+        data = self.program.branch.query(ALLOCATE, {"name": f"{self.first}{name}", "pool": self.pool_id})
         return data["LabVlanCreate"]["object"]["vid"]["value"] - self.first
 
     def list_problems(self):
@@ -174,19 +175,19 @@ def test_number_that_would_leave_its_pool_on_a_branch_is_a_problem_and_the_rest_
 
     staging.sync(a=500, b=2)
 
-    assert staging.list_problems() == [POOL_PROBLEM]
+    assert staging.list_problems() == [LEAVES_POOL]
     assert staging.read() == {"a": 0, "b": 2}
     assert vlans.allocate("c") == 3
 
 
 @pytest.mark.usefixtures("tracking_only")
-@pytest.mark.parametrize(("before", "after"), [(0, None), (500, 0)])
-def test_proposal_that_cannot_keep_the_pool_in_step_is_not_made(vlans, before, after):
+@pytest.mark.parametrize(("before", "after", "problem"), [(0, None, LEAVES_POOL), (500, 0, ENTERS_POOL)])
+def test_proposal_that_cannot_keep_the_pool_in_step_is_not_made(vlans, before, after, problem):
     vlans.sync(a=before, b=600)
 
     synced = vlans.sync("--propose", a=after, b=600)
 
-    assert vlans.list_problems() == [POOL_PROBLEM]
+    assert vlans.list_problems() == [problem]
     assert synced["plan"]["counts"]["update"] == 0
 
 
@@ -203,3 +204,19 @@ def test_number_waits_until_no_other_branch_has_one_outside_the_pool(vlans, fork
     vlans.sync(a=0)
 
     assert vlans.allocate("b") == 1
+
+
+@pytest.mark.usefixtures("tracking_only")
+def test_number_stays_in_its_pool_until_no_older_branch_has_it(infrahub, vlans):
+    vlans.sync(a=0)
+    staging = infrahub.new_branch()
+    try:
+        vlans.sync(a=500)
+        assert vlans.list_problems() == [LEAVES_POOL]
+        assert replace(vlans, program=replace(vlans.program, branch=staging)).allocate("b") == 1
+    finally:
+        infrahub.query(DELETE_BRANCH, {"name": staging.name})
+
+    vlans.sync(a=500)
+
+    assert vlans.read() == {"a": 500}

@@ -35,5 +35,15 @@ SANDBOX_VLAN = kind(
     hfid=["name__value"],
     generics=["LabSegment"],
 )
+AREA = kind("Area", [NAME, attribute("number", "Number", unique=True) | {"default_value": 1}], hfid=["name__value"])
+LABEL = attribute("label", "Number", unique=True)
+LABELLED = kind("Labelled", [LABEL]) | {"used_by": ["LabPath", "LabTunnel"]}
+PATH, TUNNEL = (
+    kind(name, [NAME, LABEL], hfid=["name__value"], generics=["LabLabelled"]) for name in ("Path", "Tunnel")
+)
 SEGMENT = kind("Segment", [attribute("weight", "Number")]) | {"used_by": ["LabVlan"]}
-SANDBOX_SCHEMA = {"main": "pools", "nodes": [SANDBOX_VLAN, POOL, RANGE], "generics": [SEGMENT]}
+SANDBOX_SCHEMA = {
+    "main": "pools",
+    "nodes": [SANDBOX_VLAN, AREA, PATH, TUNNEL, POOL, RANGE],
+    "generics": [SEGMENT, LABELLED],
+}
