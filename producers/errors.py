@@ -29,9 +29,11 @@ class SourceUnreadableError(PlanningError):
 
     Attributes:
         status: The HTTP status with which a server has refused the request, if that is the cause.
+        may_be_oversize: Whether the request failed as it would if it were too large for the web server.
     """
 
     status: int | None = None
+    may_be_oversize: bool = False
 
 
 class OutdatedFileError(PlanningError):
