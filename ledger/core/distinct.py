@@ -11,7 +11,7 @@ from typing import Any
 MAX_VALUES = 2_000
 """Limits the memory for a column in which nothing repeats. Rows with equal values are usually close to each other."""
 
-MAX_KEY_BYTES = 4_000
+MAX_KEY_LENGTH = 4_000
 """Limits the memory for a column of large objects, such as the configuration of each device."""
 
 _PLAIN_TYPES = frozenset({str, int, NoneType})
@@ -36,8 +36,8 @@ def once_per_value[Result](
                 key = marshal.dumps(value)  # It keeps the exact types and the order of keys, and is never loaded.
             except ValueError:
                 return convert(value)
-            if len(key) > MAX_KEY_BYTES:
-                return convert(value)
+        if isinstance(key, str | bytes) and len(key) > MAX_KEY_LENGTH:
+            return convert(value)
         if key in results:
             return results[key]
 

@@ -15,6 +15,7 @@ from ledger.lifecycle.servers import ServerChange
 from ledger.store.servers import ServerQueries
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.cli import CONFIGURATION, SYNC, make_tags
+from tests.support.harness.held_claims import read_waiting_claims
 from tests.support.harness.installation import Installation
 
 
@@ -211,7 +212,7 @@ async def test_request_of_claims_follows_the_source(
 
     site.write("ab")
     await site.sync(prune=False)
-    waiting = await (await site.context.get_ledger()).approvals.list_waiting_claims(1, "tags")
+    waiting = await read_waiting_claims(await site.context.get_ledger(), 1, "tags")
     assert sorted(claim.target for claim in waiting) == sorted(map(site.find, "ab"))
 
 
@@ -526,6 +527,6 @@ async def test_waiting_swap_is_replaced_if_its_rows_get_names_that_cannot_be_wri
     write_tracked(site, *make_tags("zacde"))
     for _ in range(2):
         assert (await site.sync()).state == "waiting"
-    claims = await (await site.context.get_ledger()).approvals.list_waiting_claims(1, "tags")
+    claims = await read_waiting_claims(await site.context.get_ledger(), 1, "tags")
     assert await describe_waiting(site) == {}
     assert sorted(claim.target for claim in claims if claim.is_doubted_rename) == sorted(map(site.find, "ab"))

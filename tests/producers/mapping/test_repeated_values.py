@@ -6,7 +6,7 @@ from unittest import mock
 import pytest
 from jinja2 import Template
 
-from ledger.core.distinct import MAX_KEY_BYTES, MAX_VALUES, once_per_value
+from ledger.core.distinct import MAX_KEY_LENGTH, MAX_VALUES, once_per_value
 from producers.config.model import TransformTable
 from producers.config.paths import ExactDecimal
 from producers.config.transforms import apply_transforms, compile_transform
@@ -75,7 +75,7 @@ def test_result_that_cannot_be_shared_is_not_remembered():
 
 
 def test_large_value_is_not_remembered():
-    convert, large = mock.Mock(), ["x" * MAX_KEY_BYTES]
+    convert, large = mock.Mock(), ["x" * MAX_KEY_LENGTH]
     convert_once = once_per_value(convert)
 
     convert_once(large)

@@ -18,6 +18,7 @@ from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
 from producers.planner.result import Plan
 from producers.run_directory import create_run_directory
+from tests.support.harness.held_claims import read_waiting_claims
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 from tests.support.plans.reviewed import render_text
@@ -170,7 +171,7 @@ async def test_forced_request_lasts_until_the_source_gives_the_link_up(lab: Lab,
     async with lab.pipeline.open_ledger() as ledger:
         state: dict[str, Any] = {
             "waiting": await ledger.approvals.list_waiting_changes(lab.pipeline.binding_id, "b"),
-            "waiting_claims": await ledger.approvals.list_waiting_claims(lab.pipeline.binding_id, "b"),
+            "waiting_claims": await read_waiting_claims(ledger, lab.pipeline.binding_id, "b"),
         }
 
     assert (await lab.plan("b", wanted, **state)).manifest.withdraws is None

@@ -17,6 +17,7 @@ from ledger.review.render import render_markdown
 from producers.errors import PlanRefusedError
 from producers.planner.match import row_ids
 from producers.planner.result import Plan
+from tests.support.harness.held_claims import read_rejected_claims
 from tests.support.harness.lab import Inventory, Lab, is_settled, review
 from tests.support.harness.pipeline import operations
 
@@ -512,7 +513,7 @@ async def test_reused_id_of_an_invalid_row_holds_its_children(lab: Lab) -> None:
 
     rejected = await reject(lab, get_only_changes(run))  # No safe plan puts the port under the old host.
     async with lab.pipeline.open_ledger() as ledger:
-        claims = await ledger.approvals.list_rejected_claims(lab.pipeline.binding_id, "a")
+        claims = await read_rejected_claims(ledger, lab.pipeline.binding_id, "a")
     decided: dict[str, Any] = {"config": TRACKED, "rejected": rejected, "rejected_claims": claims}
     assert is_settled(await lab.plan("a", reused, continue_on_error=True, **decided))
     await lab.sync("a", numbered("new"), **decided)
@@ -535,7 +536,7 @@ async def plan_unwritten_rename(lab: Lab, inventory: Inventory) -> Plan:
 async def test_rejected_rename_without_a_write_is_matched_by_key(lab: Lab, reused: Inventory) -> None:
     rejected = await reject(lab, await plan_unwritten_rename(lab, reused))
     async with lab.pipeline.open_ledger() as ledger:
-        claims = await ledger.approvals.list_rejected_claims(lab.pipeline.binding_id, "a")
+        claims = await read_rejected_claims(ledger, lab.pipeline.binding_id, "a")
     await lab.sync("a", reused, config=TRACKED, rejected=rejected, rejected_claims=claims)
     assert [(await lab.get_state(name)).claimants for name in ("old", "new")] == [["b"], ["a"]]
 
@@ -582,7 +583,7 @@ async def test_doubted_renames_that_cannot_be_written_can_be_rejected(lab: Lab) 
     before = lab.find("x").id, lab.find("y").id
     rejected = await reject(lab, run)
     async with lab.pipeline.open_ledger() as ledger:
-        claims = await ledger.approvals.list_rejected_claims(lab.pipeline.binding_id, "a")
+        claims = await read_rejected_claims(ledger, lab.pipeline.binding_id, "a")
     run = await lab.sync("a", numbered("y", "x"), config=TRACKED, rejected=rejected, rejected_claims=claims)
     assert (count_changes(run), run.findings) == ({}, ())
     assert (lab.find("x").id, lab.find("y").id) == before

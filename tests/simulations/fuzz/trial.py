@@ -29,6 +29,7 @@ from tests.simulations.fuzz.nodes import Nodes, list_node_facts
 from tests.simulations.fuzz.reviews import Review, describe_changes, read_review
 from tests.simulations.fuzz.serials import SERIAL_RULE
 from tests.simulations.fuzz.steps import BY_HAND, Step
+from tests.support.harness.held_claims import read_rejected_claims, read_waiting_claims
 from tests.support.removal_reasons import list_reasons, record_verdicts
 
 _BINDING_ID = 1
@@ -320,10 +321,10 @@ class Trial:
         for source in sources:
             if state == "waiting":
                 changes = await ledger.approvals.list_waiting_changes(_BINDING_ID, source)
-                claims = await ledger.approvals.list_waiting_claims(_BINDING_ID, source)
+                claims = await read_waiting_claims(ledger, _BINDING_ID, source)
             else:
                 changes = await ledger.approvals.list_rejected_changes(_BINDING_ID, source)
-                claims = await ledger.approvals.list_rejected_claims(_BINDING_ID, source)
+                claims = await read_rejected_claims(ledger, _BINDING_ID, source)
             for approval in [*(change.approval for change in changes), *(claim.approval for claim in claims)]:
                 if state == "rejected" or approval.state == "waiting":
                     requests[approval.run_id] = approval

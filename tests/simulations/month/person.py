@@ -20,6 +20,7 @@ from ledger.plan.describe import format_object
 from tests.simulations.month.delivery import BINDING_ID
 from tests.simulations.month.model import DEVICE_SOURCES, Identity, Item, Model
 from tests.simulations.month.nodes import Node, Nodes
+from tests.support.harness.held_claims import read_rejected_claims, read_waiting_claims
 
 Held = HeldChange | HeldClaim
 
@@ -75,12 +76,12 @@ class Person:
     async def list_waiting(self, source: str) -> list[Held]:
         ledger, name = await self._context.get_ledger(), self._model.sources[source].sync_name
         changes = await ledger.approvals.list_waiting_changes(BINDING_ID, name)
-        return [*changes, *await ledger.approvals.list_waiting_claims(BINDING_ID, name)]
+        return [*changes, *await read_waiting_claims(ledger, BINDING_ID, name)]
 
     async def list_rejected(self, source: str) -> list[Held]:
         ledger, name = await self._context.get_ledger(), self._model.sources[source].sync_name
         changes = await ledger.approvals.list_rejected_changes(BINDING_ID, name)
-        return [*changes, *await ledger.approvals.list_rejected_claims(BINDING_ID, name)]
+        return [*changes, *await read_rejected_claims(ledger, BINDING_ID, name)]
 
     async def get_ending(self, run_id: str) -> tuple[str, bool]:
         """Return the state of a run's proposal, and whether the ledger counts the writes on its branch as merged."""

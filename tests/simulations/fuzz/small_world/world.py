@@ -37,6 +37,7 @@ from tests.simulations.fuzz.small_world.sheets import FIRST_CABLE, FIRST_ROWS, w
 from tests.simulations.fuzz.small_world.states import Request, State
 from tests.simulations.fuzz.small_world.variants import GRACE_DAYS, Variant
 from tests.support.harness.cli import TOKEN, CommandLine, accept_test_cluster
+from tests.support.harness.held_claims import read_rejected_claims
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.ledgers.table_copies import TableCopies
 from tests.support.servers.postgres import get_shared_server, reuse_query_plans
@@ -190,7 +191,7 @@ class World:
             cascade = frozenset(names.get(member.id) for member in held.change.cascade)
             by_run[held.approval.run_id].add((names.get(held.target), cascade, held.doubts_source))
         if self.variant.has_grace_period:
-            for claim in await ledger.approvals.list_rejected_claims(_BINDING_ID, source):
+            for claim in await read_rejected_claims(ledger, _BINDING_ID, source):
                 by_run[claim.approval.run_id].add(names.get(claim.target))
         return {run_id: frozenset(changes) for run_id, changes in by_run.items()}
 
