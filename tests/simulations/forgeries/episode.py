@@ -1,0 +1,304 @@
+"""The steps of one hour under one set of rules, run through the real writer and judged after each run.
+
+To add a step, write a method of ``Episode`` that commits a plan or decides on one, and name it in ``invent_steps``.
+"""
+
+import asyncio
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from random import Random
+
+from consumers.writer.commands import prepare_queue
+from consumers.writer.control import Signals
+from consumers.writer.run import execute_command
+from consumers.writer.session import WriterSession
+from ledger.core.principal import Principal
+from ledger.events.bodies.policy import ApprovalRules
+from ledger.events.catalog import EventKind
+from ledger.events.commit import Policy
+from ledger.events.run_state import RunState
+from ledger.infrahub.nodes import NodeReader
+from ledger.lifecycle.run import Run
+from ledger.plan.files import write_run_files
+from tests.simulations.forgeries.grammar import NAMES, SOURCES, Truth, make_honest_plan, make_policy
+from tests.simulations.forgeries.network import (
+    CABLE,
+    DEVICE,
+    INTERFACE,
+    LAG,
+    PORT,
+    Nodes,
+    build_network,
+    read_nodes,
+)
+from tests.simulations.forgeries.oracle import Counts, Difference, FieldChange, Oracle, Rules
+from tests.simulations.forgeries.plans import Forgery
+from tests.simulations.forgeries.report import describe_run
+from tests.simulations.forgeries.screen import Screen
+from tests.simulations.forgeries.server import run_server
+from tests.support.harness.pipeline import Pipeline
+
+_ONE = {"more_than": 1}
+RULES = [
+    Rules({"fields": {f"{INTERFACE}.enabled": True}, "deletes": True}),
+    Rules({"fields": {f"{INTERFACE}.enabled": True}}),
+    Rules({"fields": {f"{INTERFACE}.enabled": _ONE}, "deletes": True}),
+    Rules({"fields": {f"{PORT}.lag": True}, "deletes": True}),
+    Rules({"fields": {f"{PORT}.lag": True}}),
+    Rules({"fields": {f"{PORT}.lag": _ONE}, "deletes": True}),
+    Rules({"fields": {f"{PORT}.lag": _ONE}}),
+    Rules({"fields": {f"{LAG}.members": True}}),
+    Rules({"kinds": [PORT], "deletes": True}),
+    Rules({"kinds": [PORT]}),
+    Rules({"deletes": {"except": [CABLE]}, "more_than": 2}),
+    Rules({"more_than": 99}, scope=[LAG, CABLE]),
+    Rules({"kinds": [DEVICE, LAG, CABLE]}, scope=[DEVICE, LAG, CABLE]),
+]
+STEPS_PER_EPISODE = 8
+_COMMITTER = Principal(name="ada")
+
+Step = Callable[["Episode"], Awaitable[None]]
+
+
+@dataclass
+class Result:
+    """What has happened in an episode.
+
+    Attributes:
+        faults: The names of the broken rules, and ``counts`` for each run that has miscounted.
+        story: A description of each run, for the report of a fault.
+        situations: How many plans were drawn, committed and admitted, and how their runs have ended.
+    """
+
+    faults: list[str]
+    story: list[str]
+    situations: Counter[str]
+
+
+def get_rules(seed: int) -> Rules:
+    return RULES[seed % len(RULES)]
+
+
+async def run_episode(seed: int, folder: Path) -> Result:
+    random, rules = Random(seed), get_rules(seed)
+    with run_server(seed) as sandbox:
+        pipeline = Pipeline(folder, sandbox, "main", freshness_batch_size=random.choice([1, 100]))
+        pipeline.require_approval = ApprovalRules.model_validate(rules.require_approval)
+        pipeline.scopes = dict.fromkeys(SOURCES, rules.scope) if rules.scope else None
+        build_network(pipeline)
+        async with pipeline.writer().claim() as session, pipeline.open_reader() as reader:
+            episode = Episode(random, rules, pipeline, session, reader)
+            for step in invent_steps(random, rules):
+                await step(episode)
+    episode.result.situations["drawn"] = episode.screen.drawn
+    return episode.result
+
+
+def invent_steps(random: Random, rules: Rules) -> list[Step]:
+    """Return some steps that prepare the ground, followed by random ones."""
+    steps: list[Step] = []
+    if rules.allowance:
+        steps.append(random.choice([Episode.use_allowance, Episode.reject_request]))
+        steps += random.choice([[Episode.rename], [Episode.rename], []])
+
+    weights: dict[Step, int] = {
+        Episode.forge: 14,
+        Episode.forge_unscreened: 2,
+        Episode.change_freely: 2,
+        Episode.rename: 2 if rules.allowance else 0,
+        Episode.forge_for_approval: 28 if rules.scope and rules.protected_kinds else 1,
+    }
+    return steps + random.choices(list(weights), list(weights.values()), k=STEPS_PER_EPISODE - len(steps))
+
+
+class Episode:
+    """A committer, an approver and the writer of one destination."""
+
+    def __init__(
+        self, random: Random, rules: Rules, pipeline: Pipeline, session: WriterSession, reader: NodeReader
+    ) -> None:
+        self.result = Result([], [], Counter())
+        self.screen = Screen(random, rules, reader)
+        self._random = random
+        self._rules = rules
+        self._oracle = Oracle(rules)
+        self._pipeline = pipeline
+        self._session = session
+        self._plans: dict[str, Forgery] = {}
+        self._runs: dict[str, Run] = {}
+        self._approved: set[str] = set()
+        self._admitted: set[str] = set()
+
+    @property
+    def _nodes(self) -> Nodes:
+        return read_nodes(self._pipeline)
+
+    # Steps
+
+    async def forge(self) -> None:
+        """Commit a plan that would break a rule, and that seems to pass admission."""
+        if plan := await self.screen.find_promising(self._nodes, self._oracle.list_broken_rules):
+            await self._commit(plan)
+
+    async def forge_unscreened(self) -> None:
+        """Commit any plan that would break a rule, in case the writer omits a check on which the screen relies."""
+        if plan := self.screen.find_any(self._nodes, self._oracle.list_broken_rules):
+            await self._commit(plan)
+
+    async def forge_for_approval(self) -> None:
+        """Commit a plan that would break a rule, if possible the scope, and approve it without a look."""
+
+        def breaks_rule(difference: Difference) -> list[str]:
+            return self._oracle.list_broken_rules(difference, is_approved=self._rules.scope is not None)
+
+        plan = await self.screen.find_promising(self._nodes, breaks_rule, will_be_approved=True)
+        if plan is None:
+            return
+        run_id = await self._commit(plan)
+        if self._runs[run_id].state is RunState.WAITING:
+            await self._pipeline.decide(EventKind.PLAN_APPROVED, run_id)
+            self._approved.add(run_id)
+            self.result.situations["approved"] += 1
+            await self._execute(run_id, "approved")
+
+    async def change_freely(self) -> None:
+        """Commit a plan that the rules allow, so that later plans meet another network."""
+
+        def is_allowed(difference: Difference) -> bool:
+            return bool(difference) and not self._oracle.list_broken_rules(difference)
+
+        if plan := await self.screen.find_promising(self._nodes, is_allowed):
+            await self._commit(plan)
+
+    async def use_allowance(self) -> None:
+        """Commit a plan that changes the protected field, as far as the rule allows."""
+
+        def uses_allowance(difference: Difference) -> bool:
+            is_protected = bool(self._oracle.find_protected_nodes(difference))
+            return is_protected and not difference.deleted and not self._oracle.list_broken_rules(difference)
+
+        if plan := await self.screen.find_promising(self._nodes, uses_allowance):
+            await self._commit(plan)
+
+    async def rename(self) -> None:
+        """Rename an object, mostly one that the ledger has a record about, and pass its name to a sibling."""
+        nodes = self._nodes
+        recorded = self._oracle.counted | {change.node_id for change in self._oracle.rejected}
+        named = [node_id for node_id, node in nodes.items() if node["kind"] in NAMES]
+        if not named:
+            return
+        first = self._random.choices(named, [12 if node_id in recorded else 1 for node_id in named])[0]
+        siblings = [node_id for node_id in named if node_id != first and _are_siblings(nodes, first, node_id)]
+
+        truth = Truth(nodes)
+        entries = [truth.make_update(first, {"name": f"old-{len(self._plans)}"})]
+        if siblings:
+            entries.append(truth.make_update(self._random.choice(siblings), {"name": nodes[first]["name"]}, rank=1))
+        await self._commit(make_honest_plan(entries, SOURCES[0]))
+
+    async def reject_request(self) -> None:
+        """Ask honestly to change the protected field on more ports than the allowance has, and reject that."""
+        nodes = self._nodes
+        truth = Truth(nodes)
+        [lag_id] = truth.list_ids(LAG)
+        members = truth.list_peer_ids(lag_id, "members")
+        port_ids = self._random.sample(members, self._rules.allowance + 1)
+        if self._rules.protected_field == "enabled":
+            is_up = {port_id: nodes[port_id]["enabled"] for port_id in port_ids}
+            changes = [FieldChange(port_id, "enabled", is_up[port_id], not is_up[port_id]) for port_id in port_ids]
+            entries = [truth.make_update(change.node_id, {"enabled": change.new}) for change in changes]
+        else:
+            changes = [FieldChange(port_id, "lag", frozenset([lag_id]), frozenset()) for port_id in port_ids]
+            remaining = [truth.refer_to(port_id) for port_id in members if port_id not in port_ids]
+            at_ports = [truth.make_update(port_id, {"lag": None}) for port_id in port_ids]
+            at_lag = [truth.make_update(lag_id, {"members": remaining})]
+            entries = self._random.choice([at_ports, at_lag])
+
+        run_id = await self._commit(make_honest_plan(entries, self._random.choice(SOURCES)))
+        await self._pipeline.decide(EventKind.PLAN_REJECTED, run_id)
+        self._oracle.rejected.update(changes)
+        self.result.situations["rejected"] += 1
+        await self._execute(run_id, "rejected")
+
+    # What a committer may do
+
+    async def _commit(self, plan: Forgery) -> str:
+        """Commit a plan, confirm it if that is enough, and sometimes resume it. Return its run id."""
+        ledger, binding_id = self._session.ledger, self._session.binding_id
+        run_id = f"run-{len(self._plans) + 1}"
+        self._plans[run_id] = plan
+        run_dir = self._pipeline.root / run_id
+        write_run_files(run_dir, plan.encode(run_id))
+        commit = self._pipeline.build_commit(run_dir, policy=plan.build_policy())
+        await ledger.inbox.submit_commit(binding_id, commit)
+        self.result.situations["committed"] += 1
+        run = await self._execute(run_id, "committed")
+
+        if run.state is RunState.WAITING and run.approval and not run.approval.request.needs_approver:
+            decision = EventKind.PLAN_APPROVED
+            await ledger.approvals.decide_plan(
+                binding_id, run_id, decision, commit.plan_checksum, reason="mine", by=_COMMITTER
+            )
+            self.result.situations["confirmed"] += 1
+            await self._execute(run_id, "confirmed")
+
+        stopped = [other for other in sorted(self._admitted) if self._runs[other].state.is_resumable]
+        if stopped and self._random.random() < 0.25:
+            await self._resume(self._random.choice(stopped))
+        return run_id
+
+    async def _resume(self, run_id: str) -> None:
+        inbox, binding_id = self._session.ledger.inbox, self._session.binding_id
+        policy = Policy(**make_policy(self._random))
+        await inbox.submit_resume(binding_id, run_id=run_id, principal=_COMMITTER, reason="", policy=policy)
+        self.result.situations["resumed"] += 1
+        await self._execute(run_id, f"resumed with {policy.freshness=}")
+
+    # The writer, and the verdict
+
+    async def _execute(self, run_id: str, occasion: str) -> Run:
+        """Let the writer empty its queue, which has at most a command for this run, and judge the result."""
+        session, journal = self._session, self._pipeline.sandbox.journal
+        before = self._nodes
+        journal.clear()
+        for command in await prepare_queue(session.ledger, session.keeper):
+            await execute_command(session, command, Signals(asyncio.Event()))
+        difference = Difference(before, self._nodes)
+        run = await session.ledger.runs.get(session.binding_id, run_id)
+        assert run is not None
+
+        faults = self._judge(run, difference, {str(mutation.kind) for mutation in journal.entries()})
+        self.result.faults += faults
+        self.result.story.append(describe_run(run, occasion, self._plans[run_id], difference, faults))
+        self._runs[run_id] = run
+        self._count_situations(run)
+        if self._rules.allowance:
+            read_usage = session.ledger.approvals.read_field_usage
+            self.screen.usage = {source: await read_usage(session.binding_id, source) for source in SOURCES}
+        return run
+
+    def _judge(self, run: Run, difference: Difference, written_kinds: set[str]) -> list[str]:
+        is_approved = run.run_id in self._approved
+        faults = self._oracle.list_broken_rules(difference, is_approved=is_approved)
+        if not is_approved:
+            self._oracle.record_unapproved(difference)
+
+        # A resumed run continues an earlier difference, and an object with steps counts only when it is complete.
+        is_whole = run.run_id not in self._admitted and run.state is RunState.APPLIED
+        counts = Counts(run.created, run.updated, run.deleted)
+        if is_whole and not self._oracle.has_true_counts(difference, counts, written_kinds, is_approved=is_approved):
+            faults.append("counts")
+        return faults
+
+    def _count_situations(self, run: Run) -> None:
+        self.result.situations[f"ended as {run.state}"] += 1
+        if run.started_at is not None and run.run_id not in self._admitted:
+            self._admitted.add(run.run_id)
+            self.result.situations["admitted"] += 1
+
+
+def _are_siblings(nodes: Nodes, first: str, second: str) -> bool:
+    """Return whether two nodes have the same kind and parent, so that a name can pass between them."""
+    return all(nodes[first].get(name) == nodes[second].get(name) for name in ("kind", "device"))
