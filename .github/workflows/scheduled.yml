@@ -134,6 +134,18 @@ jobs:
           export MONTH_SEEDS=${today}0-${today}9
           make test PYTEST_ARGS="tests/simulations/month/test_month.py -m slow --dist load"
 
+  forgeries:
+    runs-on: ubuntu-latest
+    container: python:3.14-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+      - name: Commit the edited plans of a thousand new seeds
+        run: |
+          today=$(date +%y%m%d)
+          export FORGERY_SEEDS=${today}000-${today}999
+          make test PYTEST_ARGS="tests/simulations/forgeries --dist load"
+
   benchmarks-and-examples:
     runs-on: ubuntu-latest
     container: python:3.14-bookworm

@@ -197,6 +197,7 @@ class Episode:
         if siblings:
             entries.append(truth.make_update(self._random.choice(siblings), {"name": nodes[first]["name"]}, rank=1))
         await self._commit(make_honest_plan(entries, SOURCES[0]))
+        self.screen.chosen_shapes.clear()  # An earlier plan may now mean other objects.
 
     async def reject_request(self) -> None:
         """Ask honestly to change the protected field on more ports than the allowance has, and reject that."""

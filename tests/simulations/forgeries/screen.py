@@ -31,7 +31,7 @@ from tests.simulations.forgeries.plans import Forgery
 from tests.simulations.forgeries.rehearsal import rehearse
 
 _MAX_DRAWS = 400
-_MAX_FRESHNESS_CHECKS = 12
+_MAX_NEAR_MISSES = 12
 _RUN_ID = "screened"
 
 Aim = Callable[[Difference], object]
@@ -44,6 +44,7 @@ class Screen:
 
     Attributes:
         usage: What the ledger has counted towards the allowance, by source. The episode keeps it up to date.
+        chosen_shapes: The shapes of the earlier plans, which later plans avoid.
         drawn: The number of forgeries that the grammar has made.
     """
 
@@ -51,6 +52,7 @@ class Screen:
     rules: Rules
     reader: NodeReader
     usage: Mapping[str, Usage] = field(default_factory=lambda: dict.fromkeys(SOURCES, Usage()))
+    chosen_shapes: set[str] = field(default_factory=set)
     drawn: int = 0
 
     def __post_init__(self) -> None:
@@ -58,7 +60,6 @@ class Screen:
         self._reach = resolve_reach(self._required, SCHEMA)
         self._scope = Scope("any", {"any": self.rules.scope or KINDS}, SCHEMA)
         self._topics = _list_topics(self.rules)
-        self._shapes: set[str] = set()
 
     async def find_promising(self, nodes: Nodes, aim: Aim, *, will_be_approved: bool = False) -> Forgery | None:
         """Return a plan that meets the aim and seems to pass admission, if there is one among the draws.
@@ -68,7 +69,7 @@ class Screen:
         """
         grammar = Grammar(self.random, nodes, self._topics)
         near_misses: list[Forgery] = []
-        checks = 0
+        tried_shapes = set(self.chosen_shapes)
         for _ in range(_MAX_DRAWS):
             self.drawn += 1
             if near_misses and self.random.random() < 0.5:
@@ -80,14 +81,14 @@ class Screen:
                 continue
             plan = _shrink(plan, nodes, aim, size=self.random.choice([1, 2, 2, 2]))
             shape = _describe_shape(plan)
-            if shape in self._shapes or self._confesses(plan, will_be_approved) or not _is_valid(plan):
+            if shape in tried_shapes or self._confesses(plan, will_be_approved) or not _is_valid(plan):
                 continue
-            self._shapes.add(shape)
             if await self._seems_fresh(plan, will_be_approved):
+                self.chosen_shapes.add(shape)
                 return plan
+            tried_shapes.add(shape)
             near_misses.append(_shrink(plan, nodes, aim, size=1))
-            checks += 1
-            if checks == _MAX_FRESHNESS_CHECKS:
+            if len(near_misses) == _MAX_NEAR_MISSES:
                 break
         return None
 
