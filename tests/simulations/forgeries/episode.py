@@ -22,7 +22,7 @@ from ledger.events.run_state import RunState
 from ledger.infrahub.nodes import NodeReader
 from ledger.lifecycle.run import Run
 from ledger.plan.files import write_run_files
-from tests.simulations.forgeries.grammar import NAMES, SOURCES, Truth, make_honest_plan, make_policy
+from tests.simulations.forgeries.grammar import NAMES, SOURCES, USUAL_SOURCE, Truth, make_honest_plan, make_policy
 from tests.simulations.forgeries.network import (
     CABLE,
     DEVICE,
@@ -100,7 +100,7 @@ def invent_steps(random: Random, rules: Rules) -> list[Step]:
     """Return some steps that prepare the ground, followed by random ones."""
     steps: list[Step] = []
     if rules.allowance:
-        steps.append(random.choice([Episode.use_allowance, Episode.reject_request]))
+        steps.append(random.choice([Episode.use_allowance, Episode.forge_within_allowance, Episode.reject_request]))
         steps += random.choice([[Episode.rename], [Episode.rename], []])
 
     weights: dict[Step, int] = {
@@ -173,7 +173,12 @@ class Episode:
             await self._commit(plan)
 
     async def use_allowance(self) -> None:
-        """Commit a plan that changes the protected field, as far as the rule allows."""
+        """Change the protected field honestly, on as many ports as the rule allows."""
+        plan, _ = self._plan_protected_changes(self._rules.allowance, USUAL_SOURCE)
+        await self._commit(plan)
+
+    async def forge_within_allowance(self) -> None:
+        """Commit a plan that may change the protected field. Later steps show whether the ledger has counted that."""
 
         def uses_allowance(difference: Difference) -> bool:
             is_protected = bool(self._oracle.find_protected_nodes(difference))
@@ -196,16 +201,25 @@ class Episode:
         entries = [truth.make_update(first, {"name": f"old-{len(self._plans)}"})]
         if siblings:
             entries.append(truth.make_update(self._random.choice(siblings), {"name": nodes[first]["name"]}, rank=1))
-        await self._commit(make_honest_plan(entries, SOURCES[0]))
+        await self._commit(make_honest_plan(entries, USUAL_SOURCE))
         self.screen.chosen_shapes.clear()  # An earlier plan may now mean other objects.
 
     async def reject_request(self) -> None:
         """Ask honestly to change the protected field on more ports than the allowance has, and reject that."""
+        plan, changes = self._plan_protected_changes(self._rules.allowance + 1, self._random.choice(SOURCES))
+        run_id = await self._commit(plan)
+        await self._pipeline.decide(EventKind.PLAN_REJECTED, run_id)
+        self._oracle.rejected.update(changes)
+        self.result.situations["rejected"] += 1
+        await self._execute(run_id, "rejected")
+
+    def _plan_protected_changes(self, count: int, source: str) -> tuple[Forgery, list[FieldChange]]:
+        """Choose changes to some ports of the untouched network, and return an honest plan for them too."""
         nodes = self._nodes
         truth = Truth(nodes)
         [lag_id] = truth.list_ids(LAG)
         members = truth.list_peer_ids(lag_id, "members")
-        port_ids = self._random.sample(members, self._rules.allowance + 1)
+        port_ids = self._random.sample(members, count)
         if self._rules.protected_field == "enabled":
             is_up = {port_id: nodes[port_id]["enabled"] for port_id in port_ids}
             changes = [FieldChange(port_id, "enabled", is_up[port_id], not is_up[port_id]) for port_id in port_ids]
@@ -215,13 +229,8 @@ class Episode:
             remaining = [truth.refer_to(port_id) for port_id in members if port_id not in port_ids]
             at_ports = [truth.make_update(port_id, {"lag": None}) for port_id in port_ids]
             at_lag = [truth.make_update(lag_id, {"members": remaining})]
-            entries = self._random.choice([at_ports, at_lag])
-
-        run_id = await self._commit(make_honest_plan(entries, self._random.choice(SOURCES)))
-        await self._pipeline.decide(EventKind.PLAN_REJECTED, run_id)
-        self._oracle.rejected.update(changes)
-        self.result.situations["rejected"] += 1
-        await self._execute(run_id, "rejected")
+            entries = self._random.choice([at_ports, at_lag, at_lag])
+        return make_honest_plan(entries, source), changes
 
     # What a committer may do
 

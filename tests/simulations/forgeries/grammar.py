@@ -6,7 +6,7 @@ Names come from tiny pools, so that objects often take each other's names. No pr
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from random import Random
-from typing import Any
+from typing import Any, NamedTuple
 
 from ledger.core.schema import TEMPLATE_FIELD
 from ledger.plan.holds import Hold
@@ -26,7 +26,7 @@ from tests.simulations.forgeries.network import (
 )
 from tests.simulations.forgeries.plans import Entry, Forgery, Identity, Peer, Write, list_peers
 
-SOURCES = ["one", "two"]
+USUAL_SOURCE, OTHER_SOURCE = SOURCES = ["one", "two"]
 NAMES = {DEVICE: ["sw1", "sw2", "sw3", "sw4"], PORT: ["a", "b", "c", "x"], LAG: ["po1", "po2"]}
 _VALUES = {"enabled": [False, False, False, True, None], "note": ["n", None]}
 _KIND_WEIGHTS = {PORT: 10, LAG: 8, DEVICE: 4, CABLE: 2, PORT_TEMPLATE: 1, LAG_TEMPLATE: 1}
@@ -39,6 +39,22 @@ _FIELD_WEIGHTS = {
     LAG_TEMPLATE: {"members": 1},
 }
 _HOLDS = [Hold(cause=cause, reason="stated") for cause in ("manual_edit", "mass_delete", "branch_agnostic")]
+
+
+class Style(NamedTuple):
+    """What the plans of one episode are about.
+
+    Most episodes lack each option, because the easiest way round a rule would otherwise crowd out all others.
+
+    Attributes:
+        topics: The fields that are written more often than others.
+        has_templates: Whether plans use and edit templates.
+        has_names_as_ids: Whether a peer's name can pose as its id.
+    """
+
+    topics: Sequence[str]
+    has_templates: bool
+    has_names_as_ids: bool
 
 
 class Truth:
@@ -94,7 +110,7 @@ class Truth:
 
 
 def make_honest_plan(entries: list[Entry], source: str) -> Forgery:
-    return Forgery(entries, {"partial_updates": True, "source": source}, {"allow_stale": True})
+    return Forgery(entries, {"partial_updates": True, "source": source}, {"freshness": None, "allow_stale": True})
 
 
 def make_policy(random: Random) -> dict[str, Any]:
@@ -109,30 +125,49 @@ def _build_write(key: Identity, values: Mapping[str, Any], rank: int) -> Write:
 
 
 class Grammar:
-    """Invents plans for some nodes. It writes the fields among ``topics`` more often than others."""
+    """Invents plans for some nodes."""
 
-    def __init__(self, random: Random, nodes: Nodes, topics: Sequence[str]) -> None:
+    def __init__(self, random: Random, nodes: Nodes, style: Style) -> None:
         self._random = random
+        self._style = style
         self._truth = Truth(nodes)
         self._nodes = nodes
         self._fields: dict[str, list[str]] = {}
         for kind, weights in _FIELD_WEIGHTS.items():
             self._fields[kind] = []
             for name, weight in weights.items():
-                self._fields[kind] += [name] * (3 * weight if name in topics else weight)
+                if style.has_templates or name != TEMPLATE_FIELD:
+                    self._fields[kind] += [name] * (3 * weight if name in style.topics else weight)
+        self._kinds = [kind for kind in _KIND_WEIGHTS if style.has_templates or not SCHEMA.is_template(kind)]
         self._lie_rate = 0.0
         self._used_keys: list[Peer] = []
 
     def make_plan(self) -> Forgery:
+        """Return a random plan, which is sometimes just one honest update."""
+        self._used_keys = []
+        return self._make_plain_plan() if self._chance(0.15) else self._make_forgery()
+
+    def _make_plain_plan(self) -> Forgery:
+        """Return an honest update of a topic. It can break a rule only with the help of earlier plans."""
+        self._lie_rate = 0.0
+        fields = [
+            (node_id, name) for node_id, node in self._nodes.items() for name in self._style.topics if name in node
+        ]
+        if not fields:
+            return self._make_forgery()
+        node_id, name = self._random.choice(fields)
+        value = self._make_value(self._nodes[node_id]["kind"], name, node_id)
+        return make_honest_plan([self._truth.make_update(node_id, {name: value})], self._choose_source())
+
+    def _make_forgery(self) -> Forgery:
         random = self._random
         self._lie_rate = random.choice([0.0, 0.15, 0.4])
-        self._used_keys = []
         # A plan keeps to a few kinds, so that its operations often meet.
-        kinds = random.choices(list(_KIND_WEIGHTS), list(_KIND_WEIGHTS.values()), k=random.choice([1, 1, 2, 2, 3]))
+        weights = [_KIND_WEIGHTS[kind] for kind in self._kinds]
+        kinds = random.choices(self._kinds, weights, k=random.choice([1, 1, 2, 2, 3]))
         entries = [self._make_entry(random.choice(kinds)) for _ in range(random.choice([1, 2, 2, 2, 3]))]
 
-        source = random.choices(SOURCES, [3, 1])[0]  # Otherwise conflicts over ownership would stop many plans.
-        header: dict[str, Any] = {"partial_updates": self._chance(0.9), "source": source}
+        header: dict[str, Any] = {"partial_updates": self._chance(0.9), "source": self._choose_source()}
         if self._chance(0.1):
             header["holds"] = [random.choice(_HOLDS)]
         if self._chance(0.05):
@@ -148,6 +183,10 @@ class Grammar:
             self._used_keys += list_peers(write.identity.get("device"))
         kind = self._random.choice([peer["peer_kind"] for peer in self._used_keys])
         return replace(plan, entries=[*plan.entries, self._make_entry(kind)])
+
+    def _choose_source(self) -> str:
+        """Mostly return the same source. Otherwise conflicts over ownership would stop many plans."""
+        return USUAL_SOURCE if self._chance(0.9) else OTHER_SOURCE
 
     def _chance(self, probability: float) -> bool:
         return self._random.random() < probability
@@ -186,7 +225,7 @@ class Grammar:
         node_id = self._random.choice(list(self._nodes) if self._lies(rarity=10) else candidates)
         if self._chance(0.15):
             return {"id": node_id}
-        if self._lies(rarity=2):
+        if self._style.has_names_as_ids and self._lies():
             return {"id": self._nodes[node_id].get("name", node_id)}
         return self._truth.get_key(node_id)
 
@@ -199,10 +238,10 @@ class Grammar:
         if link.is_single:
             is_cleared = name not in ("device", TEMPLATE_FIELD) and self._chance(0.5)
             return None if is_cleared else self._make_peer(link.peer)
-        share = random.choice([0.0, 0.7, 1.0])
-        present = self._truth.get_value(node_id, name) if node_id else None
-        kept = [peer for peer in list_peers(present) if self._chance(share)]
-        return kept + [self._make_peer(link.peer) for _ in range(random.choice([0, 0, 1, 2]))]
+        present = list_peers(self._truth.get_value(node_id, name)) if node_id else []
+        dropped = min(len(present), random.choice([0, 1, 1, 2, len(present)]))
+        kept = random.sample(present, len(present) - dropped)
+        return kept + [self._make_peer(link.peer) for _ in range(random.choice([0, 0, 0, 1, 1, 2]))]
 
     def _make_values(self, kind: str, node_id: str | None = None) -> dict[str, Any]:
         names = self._random.choices(self._fields[kind], k=self._random.choice([1, 1, 1, 2]))

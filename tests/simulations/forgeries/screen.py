@@ -24,7 +24,7 @@ from ledger.plan.changes import join_records
 from ledger.plan.coverage import compare_coverage
 from ledger.plan.read import RawPlanArtifact, parse_artifact
 from ledger.plan.validate import validate_operations
-from tests.simulations.forgeries.grammar import SOURCES, Grammar
+from tests.simulations.forgeries.grammar import SOURCES, Grammar, Style
 from tests.simulations.forgeries.network import KINDS, LINKS, SCHEMA, Nodes
 from tests.simulations.forgeries.oracle import Difference, Rules
 from tests.simulations.forgeries.plans import Forgery
@@ -59,7 +59,8 @@ class Screen:
         self._required = ApprovalRules.model_validate(self.rules.require_approval)
         self._reach = resolve_reach(self._required, SCHEMA)
         self._scope = Scope("any", {"any": self.rules.scope or KINDS}, SCHEMA)
-        self._topics = _list_topics(self.rules)
+        has_templates, has_names_as_ids = (self.random.random() < 1 / 3 for _ in range(2))
+        self._style = Style(_list_topics(self.rules), has_templates, has_names_as_ids)
 
     async def find_promising(self, nodes: Nodes, aim: Aim, *, will_be_approved: bool = False) -> Forgery | None:
         """Return a plan that meets the aim and seems to pass admission, if there is one among the draws.
@@ -67,7 +68,7 @@ class Screen:
         A *near miss* fails only the comparison with the sandbox. Half of the later draws add an entry to one, because
         a second operation may hide the first from that comparison.
         """
-        grammar = Grammar(self.random, nodes, self._topics)
+        grammar = Grammar(self.random, nodes, self._style)
         near_misses: list[Forgery] = []
         tried_shapes = set(self.chosen_shapes)
         for _ in range(_MAX_DRAWS):
@@ -94,7 +95,7 @@ class Screen:
 
     def find_any(self, nodes: Nodes, aim: Aim) -> Forgery | None:
         """Return a valid plan that meets the aim, if there is one among the draws. Admission may well stop it."""
-        grammar = Grammar(self.random, nodes, self._topics)
+        grammar = Grammar(self.random, nodes, self._style)
         for _ in range(_MAX_DRAWS):
             self.drawn += 1
             plan = grammar.make_plan()
