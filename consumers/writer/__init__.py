@@ -5,7 +5,7 @@ A command, such as a request to apply a plan, goes through these modules in orde
 1. ``worker`` waits for the command.
 2. ``writer`` acquires the exclusive right to write, and ``lease`` keeps renewing that right.
 3. ``run`` verifies the plan with the checks in ``admission``.
-4. ``apply`` sends the plan's operations, and ``log`` records their outcomes.
+4. ``apply`` sends the plan's operations as far as ``guard`` permits, and ``log`` records their outcomes.
 
 If a plan needs a Proposed Change in Infrahub, ``delivery`` applies the plan to a new branch instead.
 

@@ -13,9 +13,10 @@ from ledger.events.bodies.base import Body
 from ledger.events.bodies.operations import LinkedWrite
 from ledger.events.envelope import MAX_BODY_BYTES
 from ledger.infrahub.destination import PeerResolver
+from ledger.infrahub.nodes import PeerPointer
 from ledger.plan.canonical import Identity, canonical_json_bytes
 from ledger.plan.describe import looks_secret
-from ledger.plan.model import PlannedOperation
+from ledger.plan.model import PartialUpdate, PlannedOperation
 
 
 class PeerRecorder:
@@ -44,6 +45,18 @@ class PeerRecorder:
     def get_peer_ids(self, operation: PlannedOperation) -> dict[str, list[str]]:
         """Return the ``peer_ids`` of the attempt's outcome."""
         return collect_peer_ids(operation, self._find_node_id)
+
+    def get_sent_peers(self, operation: PlannedOperation) -> dict[str, set[PeerPointer]]:
+        """Return the peers in each relationship of the request that the attempt is about to send."""
+        unsent = operation.unchanged_fields if isinstance(operation, PartialUpdate) else set()
+        peers: dict[str, set[PeerPointer]] = {}
+        for reference in operation.relationships or ():
+            if reference.field in unsent:
+                continue
+            peers[reference.field] = set()
+            for kind, identity in reference.typed_peers:
+                peers[reference.field].add(PeerPointer(kind, self._node_ids[canonical_json_bytes([kind, identity])]))
+        return peers
 
     def _find_node_id(self, kind: str, identity: Identity) -> str | None:
         return self._node_ids.get(canonical_json_bytes([kind, identity]))

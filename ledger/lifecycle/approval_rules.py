@@ -24,6 +24,7 @@ from ledger.core.errors import RefusalError
 from ledger.core.schema import DestinationSchema
 from ledger.core.text import format_count
 from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, DeleteExemption, Reach
+from ledger.lifecycle.field_changes import list_unlinks
 from ledger.lifecycle.rule_names import get_reach
 from ledger.plan.changes import Change
 from ledger.plan.holds import Hold
@@ -137,6 +138,9 @@ def _match_rules(
             if kinds:
                 changed.update(kinds)
                 targets.add(change.target)
+        for unlink in list_unlinks(changes, guarded):
+            changed.add(unlink.peer_kind)
+            targets.add(unlink.target)
         if changed:
             yield f"it changes {', '.join(sorted(changed))}", targets
 

@@ -1,23 +1,28 @@
 """Find the existing objects on which a plan changes a field that has an approval rule.
 
-An object is represented by its *mark*, which is a short hash of its node id. At the far end of a link, a plan has only
-the object's name, so that is hashed instead. An object that is changed from both ends therefore has two marks.
+Objects are counted by node id. For the far end of a link, a plan states the ids in ``peer_ids`` and ``new_peer_ids``.
+They may be false, because the writer sends no write that would change an object which was not counted (see
+``consumers/writer/guard``).
 """
 
-import hashlib
-from collections.abc import Container, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, FieldRule, Reach
-from ledger.infrahub.nodes import list_peers
-from ledger.lifecycle.rule_names import get_reach
-from ledger.plan.canonical import canonical_json_text
+from ledger.lifecycle.field_effects import (
+    LinkChange,
+    compare_peer_names,
+    describe_value,
+    get_stated_link_change,
+    mark_node,
+    name_object,
+)
+from ledger.lifecycle.rule_names import collect_far_ends, collect_near_ends, get_reach
 from ledger.plan.changes import Change
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import PlanArtifact
-
-_MARK_LENGTH = 16
 
 OldValues = Mapping[str, Mapping[str, Any]]
 """The values that a plan's updates replace, by node id and field."""
@@ -38,6 +43,19 @@ class ProtectedChange(NamedTuple):
 
 FieldChanges = Mapping[str, Sequence[ProtectedChange]]
 """The changes by rule. A rule without any is absent."""
+
+
+@dataclass(frozen=True, slots=True)
+class FoundNodes:
+    """The ids that the writer has looked up, because a plan does not state them.
+
+    Attributes:
+        creates: The node on which a create lands, by operation id.
+        peers: The peers at far ends, by name.
+    """
+
+    creates: Mapping[str, str] = field(default_factory=dict)
+    peers: Mapping[str, str] = field(default_factory=dict)
 
 
 def get_field_rules(required: ApprovalPolicy | None) -> Mapping[str, FieldRule]:
@@ -61,7 +79,7 @@ def find_field_changes(
     old_values: OldValues | None,
     required: ApprovalPolicy,
     reach: Reach,
-    found_creates: Container[str] = (),
+    found: FoundNodes | None = None,
 ) -> FieldChanges:
     """Return what a plan changes under each rule on a field.
 
@@ -71,95 +89,124 @@ def find_field_changes(
             that exists.
         required: The destination's ``require_approval``.
         reach: What the names in the rules stand for.
-        found_creates: The ids of the creates whose objects exist already.
+        found: What the writer has looked up. Without it, only the ids in the plan count.
     """
-    rules = get_field_rules(required)
-    if not rules:
-        return {}
-    operations = [operation for change in changes for operation in change.operations if operation.action != "delete"]
-    new_objects = set() if old_values is None else _collect_new_objects(operations, found_creates)
-
     changes_by_rule = {}
-    for rule in rules:
-        far_ends_by_kind = get_reach(reach, rule)
-        _, _, field = rule.partition(".")
-        near_ends = {f"{kind}.{field}" for kind in far_ends_by_kind}
-        far_ends = {far_end for ends in far_ends_by_kind.values() for far_end in ends}
-
+    for rule in get_field_rules(required):
+        counter = _RuleCounter(reach, rule, old_values, found)
         field_changes = []
-        for operation in operations:
-            for key, effects in _iter_changed_objects(operation, old_values, near_ends, far_ends):
-                if key not in new_objects:
-                    field_changes.append(ProtectedChange(_hash(key), operation.target, effects))
+        for change in changes:
+            field_changes += counter.iter_changes(change)
+        for unlink in list_unlinks(changes, get_reach(reach, rule)):
+            effect = LinkChange(removed={unlink.peer_id}).describe_peer(unlink.removed_id, unlink.peer_id)
+            field_changes.append(ProtectedChange(mark_node(unlink.peer_id), unlink.target, {effect}))
         if field_changes:
             changes_by_rule[rule] = field_changes
     return changes_by_rule
 
 
-def collect_effects(update: Change, fields: Iterable[str]) -> set[str]:
-    """Return what an update does to some of its fields, in the form of ``ProtectedChange.effects``."""
-    operation = update.merge_operations()
-    effects: set[str] = set()
-    for name in fields:
-        effects |= _describe_write(operation, name, update.observed.get(name))
-    return effects
+def list_sent_fields(operation: PlannedOperation, old_values: OldValues | None) -> list[str]:
+    """Return the fields that an operation writes. A partial update does not send those that only name its object."""
+    names = list(operation.field_values)
+    if operation.action != "update" or old_values is None:
+        return names
+    changed = old_values.get(operation.target, {})
+    return [name for name in names if name in changed or name not in operation.identity]
 
 
-def _collect_new_objects(operations: Iterable[PlannedOperation], found_creates: Container[str]) -> set[str]:
-    """Return each object that some operations create, both by its target and by its name."""
-    new_objects: set[str] = set()
-    for operation in operations:
-        if operation.action == "create" and operation.operation_id not in found_creates:
-            new_objects.update((operation.target, _name_object(operation)))
-    return new_objects
+class _RuleCounter:
+    """Finds what creates and updates change under one rule."""
+
+    def __init__(self, reach: Reach, rule: str, old_values: OldValues | None, found: FoundNodes | None) -> None:
+        self._near_ends = collect_near_ends(reach, rule)
+        self._far_ends = collect_far_ends(reach, rule)
+        self._old_values = old_values
+        self._found = found
+
+    def iter_changes(self, change: Change) -> Iterator[ProtectedChange]:
+        """Yield each existing object whose protected field a change writes, from either end."""
+        node_id = self._get_existing_node(change)
+        written_far_ends = set()
+        for operation in change.operations:
+            for name in list_sent_fields(operation, self._old_values):
+                end = f"{operation.kind}.{name}"
+                if end in self._near_ends and node_id is not None:
+                    effects = self._describe_write(change, operation, node_id, name)
+                    yield ProtectedChange(mark_node(node_id), change.target, effects)
+                if end in self._far_ends:
+                    written_far_ends.add(name)
+        for name in sorted(written_far_ends):
+            yield from self._iter_changed_peers(change, node_id, name)
+
+    def _get_existing_node(self, change: Change) -> str | None:
+        if change.action != "create" or self._old_values is None:
+            return change.target
+        return self._found.creates.get(change.target) if self._found else None
+
+    def _describe_write(self, change: Change, operation: PlannedOperation, node_id: str, name: str) -> set[str]:
+        effects = {describe_value(node_id, name, operation.field_values[name])}
+        if not any(reference.field == name for reference in operation.relationships or ()):
+            return effects
+        by_name = self._compare_names(operation, name)
+        effects |= by_name.describe(name_object(operation))
+        by_id = get_stated_link_change(change, name)
+        if by_id is not None and (by_id.added or not by_name.added):  # Otherwise it gains only new objects.
+            effects |= by_id.describe(node_id)
+        return effects
+
+    def _iter_changed_peers(self, change: Change, node_id: str | None, name: str) -> Iterator[ProtectedChange]:
+        if self._old_values is None:  # Nobody knows which peers the write removes.
+            yield ProtectedChange(mark_node(change.target), change.target, frozenset())
+            return
+        operation = change.merge_operations()
+        by_name = self._compare_names(operation, name)
+        holder = name_object(operation)
+        effects_by_name = {by_name.describe_peer(holder, peer) for peer in by_name.peer_ids}
+        by_id = self._compare_ids(change, name)
+        for peer_id in sorted(by_id.peer_ids):
+            effects = {by_id.describe_peer(node_id or holder, peer_id), *effects_by_name}
+            yield ProtectedChange(mark_node(peer_id), change.target, effects)
+
+    def _compare_names(self, operation: PlannedOperation, name: str) -> LinkChange:
+        old_value = (self._old_values or {}).get(operation.target, {}).get(name)
+        return compare_peer_names(old_value, operation.field_values[name])
+
+    def _compare_ids(self, change: Change, name: str) -> LinkChange:
+        """Return the stated change of a relationship, with the peers that the writer has found."""
+        stated = get_stated_link_change(change, name)
+        if self._found is None:
+            return stated or LinkChange()
+        before = set(change.line.peer_ids.get(name, ())) if change.line else set()
+        peer_names = compare_peer_names(None, change.merge_operations().field_values[name]).added
+        found_ids = {self._found.peers[peer] for peer in peer_names if peer in self._found.peers}
+        if stated is None:
+            return LinkChange.between(before, found_ids)
+        return LinkChange(stated.added | (found_ids - before), stated.removed)
 
 
-def _iter_changed_objects(
-    operation: PlannedOperation, old_values: OldValues | None, near_ends: Set[str], far_ends: Set[str]
-) -> Iterator[tuple[str, Set[str]]]:
-    """Yield the id or name of each object whose protected field an operation changes, with the effects on it."""
-    own_old_values = (old_values or {}).get(operation.target, {})
-    is_partial_update = operation.action == "update" and old_values is not None
-    for name, value in operation.field_values.items():
-        if is_partial_update and name in operation.identity and name not in own_old_values:
-            continue  # It only names the object, and the writer does not send it.
-        end, old_value = f"{operation.kind}.{name}", own_old_values.get(name)
-        if end in near_ends:
-            yield operation.target, _describe_write(operation, name, old_value)
-        if end not in far_ends:
-            continue
-        peers, old_peers = _name_peers(value), _name_peers(old_value)
-        for peer in peers ^ old_peers:
-            yield peer, {_describe_link(operation, peer, is_added=peer in peers)}
-        if peers == old_peers:  # Without old values, nobody knows which peers an empty list removes.
-            yield operation.target, set()
+class Unlink(NamedTuple):
+    """A link that the object ``peer_id`` loses, because the delete ``target`` removes the object ``removed_id``."""
+
+    target: TargetId
+    removed_id: str
+    peer_kind: str
+    peer_id: str
 
 
-def _describe_write(operation: PlannedOperation, name: str, old_value: Any) -> set[str]:
-    """Return the effects of writing a field: its new value, and each link that it adds or else removes."""
-    value = operation.field_values.get(name)
-    effects = {_hash(canonical_json_text([operation.target, name, value]))}
-    if any(reference.field == name for reference in operation.relationships or ()):
-        peers, old_peers = _name_peers(value), _name_peers(old_value)
-        for peer in (peers - old_peers) or (old_peers - peers):
-            effects.add(_describe_link(operation, peer, is_added=peer in peers))
-    return effects
+def list_unlinks(changes: Sequence[Change], far_ends_by_kind: Mapping[str, Sequence[str]]) -> list[Unlink]:
+    """Return the protected links that some deletes take from objects which outlive them.
 
-
-def _describe_link(operation: PlannedOperation, peer: str, *, is_added: bool) -> str:
-    """Return the effect of adding or removing a link, which is the same from both of its ends."""
-    ends = sorted([_name_object(operation), peer])
-    return _hash(canonical_json_text([ends, is_added]))
-
-
-def _name_object(operation: PlannedOperation) -> str:
-    """Return the name by which other objects of the plan refer to the object of an operation."""
-    return canonical_json_text({"identity": operation.identity, "peer_kind": operation.kind})
-
-
-def _name_peers(value: Any) -> set[str]:
-    return {canonical_json_text(peer) for peer in list_peers(value)}
-
-
-def _hash(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:_MARK_LENGTH]
+    An object that only a later delete removes counts too, because the run can end before that.
+    """
+    deletes = [change.operation for change in changes if change.operation and change.cascade]
+    removed_ids: set[str] = set()
+    unlinks = []
+    for delete in sorted(deletes, key=lambda operation: operation.order):
+        removed_ids.update(removed.id for removed in delete.cascade or ())
+        for removed in delete.cascade or ():
+            for name, peer_kinds in removed.links.items():
+                for peer_id, peer_kind in peer_kinds.items():
+                    is_protected = f"{removed.kind}.{name}" in far_ends_by_kind.get(peer_kind, ())
+                    if is_protected and peer_id not in removed_ids:
+                        unlinks.append(Unlink(delete.target, removed.id, peer_kind, peer_id))
+    return unlinks

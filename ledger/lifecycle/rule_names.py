@@ -3,12 +3,15 @@
 A rule on ``DcimInterface.bundle`` names a generic, so it covers the physical ports and every other kind of interface.
 That link can also be changed at its *far end*, by writing the members of a LAG. The kinds with their far ends are the
 rule's *reach*. The writer records it with the policy, so that ``verify`` needs no schema.
+
+For a rule on a kind, the template of another kind counts as a far end too, if Infrahub can copy a protected component or
+link from it.
 """
 
 from collections.abc import Sequence
 
 from ledger.core.errors import ConfigurationError
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import TEMPLATE_FIELD, TEMPLATE_PREFIX, DestinationSchema
 from ledger.core.text import with_close_match
 from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, Reach
 
@@ -26,6 +29,9 @@ def resolve_reach(required: ApprovalPolicy, schema: DestinationSchema) -> Reach:
     for name in list_rule_names(required):
         named_kind, _, field = name.partition(".")
         reach[name] = {kind: _list_far_ends(kind, field, schema) for kind in schema.concrete_kinds(named_kind)}
+        if not field:
+            for kind, far_ends in reach[name].items():
+                far_ends += _list_template_ends(kind, far_ends, schema)
     return reach
 
 
@@ -43,10 +49,40 @@ def _list_far_ends(kind: str, field: str, schema: DestinationSchema) -> list[str
     return sorted(far_ends)
 
 
+def _list_template_ends(kind: str, far_ends: Sequence[str], schema: DestinationSchema) -> list[str]:
+    """Return the links to those templates whose copies can include an object of a kind, or a link to one."""
+    changing_kinds = {kind}  # A copy of one of these changes the protected kind.
+    for far_end in far_ends:
+        far_kind, _, name = far_end.partition(".")
+        template = schema.node(TEMPLATE_PREFIX + far_kind)
+        link = template.relationships.get(name) if template else None
+        if link is not None and kind in schema.concrete_kinds(link.peer):
+            changing_kinds.add(far_kind)
+
+    ends = []
+    for parent in sorted(schema.kinds):
+        if parent == kind or TEMPLATE_FIELD not in schema.kinds[parent].relationships:
+            continue
+        if not changing_kinds.isdisjoint({parent, *schema.find_component_kinds([parent])}):
+            ends.append(f"{parent}.{TEMPLATE_FIELD}")
+    return ends
+
+
 def get_reach(reach: Reach, name: str) -> dict[str, list[str]]:
     """Return the far ends of each kind that a rule covers. Without a recorded reach, a kind stands only for itself."""
     named_kind, _, _ = name.partition(".")
     return reach.get(name, {named_kind: []})
+
+
+def collect_near_ends(reach: Reach, rule: str) -> set[str]:
+    """Return each ``Kind.field`` that a rule on a field stands for."""
+    _, _, field = rule.partition(".")
+    return {f"{kind}.{field}" for kind in get_reach(reach, rule)}
+
+
+def collect_far_ends(reach: Reach, rule: str) -> set[str]:
+    """Return the far ends of all kinds that a rule covers."""
+    return {far_end for far_ends in get_reach(reach, rule).values() for far_end in far_ends}
 
 
 def collect_reached_kinds(reach: Reach) -> set[str]:

@@ -85,8 +85,9 @@ def apply_event(run: Run, loaded: LoadedEvent) -> Run:
 def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
     if isinstance(loaded.body, OperationSkipped):
         return {"skipped": run.skipped + 1}
-    is_seen = isinstance(loaded.body, WriteObserved) and loaded.body.effect == "seen"
-    if not is_seen and not isinstance(loaded.body, OperationApplied):
+    if not isinstance(loaded.body, OperationApplied | WriteObserved):
+        return {}
+    if isinstance(loaded.body, WriteObserved) and loaded.body.effect != "seen":
         return {}
     latest = run.attempts[-1] if run.attempts else None
     if latest is not None and latest.operation_id == loaded.event.operation_id and latest.effect == "seen":
@@ -96,9 +97,9 @@ def _count_success(run: Run, loaded: LoadedEvent) -> Changes:
     if loaded.lines is not None:
         objects = count_objects(loaded.lines.operation)
         match loaded.lines.operation.get("action"):
-            case "create":
+            case "create" if not loaded.body.existed:
                 changes["created"] = run.created + objects
-            case "update":
+            case "create" | "update":
                 changes["updated"] = run.updated + objects
             case "delete":
                 changes["deleted"] = run.deleted + objects

@@ -13,6 +13,7 @@ from ledger.database.plans import PlanQueries
 from ledger.events.bodies.branches import DeliveryStarted
 from ledger.events.commit import PlanCommit, Policy
 from ledger.events.loaded import parse_body
+from ledger.lifecycle.field_rules import Marks
 from ledger.lifecycle.proposals import Proposal, advance_proposal, collect_claimed_nodes, get_branch_name
 from ledger.store.servers import ServerQueries
 
@@ -24,6 +25,7 @@ class RecordedDelivery:
     binding_id: int
     policy: Policy
     is_running: bool
+    unapproved: Marks
 
 
 class ProposalQueries:
@@ -115,4 +117,4 @@ class ProposalQueries:
         started = DeliveryStarted.model_validate_json(row["body"])
         if (started.plan_checksum, started.source) != (commit.plan_checksum, commit.source):
             return None
-        return RecordedDelivery(row["binding_id"], started.policy, row["is_running"])
+        return RecordedDelivery(row["binding_id"], started.policy, row["is_running"], started.unapproved)

@@ -70,17 +70,11 @@ class PlanEffects:
 
     @classmethod
     async def read(
-        cls,
-        artifact: PlanArtifact,
-        schema: DestinationSchema,
-        history: RunHistory,
-        reader: NodeReader,
-        *,
-        until: int | None = None,
+        cls, artifact: PlanArtifact, schema: DestinationSchema, history: RunHistory, reader: NodeReader
     ) -> PlanEffects:
-        """Return the effects of the remaining operations, stopping before the ordinal ``until`` if it is given."""
+        """Return the effects of the remaining operations."""
         effects = cls(artifact, schema, history)
-        await effects._add_operations(artifact.operations[history.done : until], reader)
+        await effects._add_operations(artifact.operations[history.done :], reader)
         return effects
 
     def get_node(self, target: str) -> str:

@@ -93,7 +93,7 @@ class WriteComparison:
 
         is_ours = has_client_id or await self._was_created_by_attempt(node)
         if not await self._find_differences(node, planned):
-            return self._report_match(node, planned, adopted=not is_ours)
+            return self._report_match(node, planned, adopted=not is_ours, existed=is_ours is False)
         if self._write.rejected and not is_ours:
             return self._report("not_seen", "another object has the key")
         return self._report("unclear", "the object exists, but with other values")
@@ -103,14 +103,17 @@ class WriteComparison:
         matches = await self._lookup.find([(kind.kind, key) for key in list_create_keys(self._operation, kind)])
         return next((node_ids for node_ids in matches if node_ids), [])
 
-    async def _was_created_by_attempt(self, node: ObservedObject) -> bool:
-        """Return whether the writer's account created a node while a request for the operation could be running."""
+    async def _was_created_by_attempt(self, node: ObservedObject) -> bool | None:
+        """Return whether the writer's account created a node while a request for the operation could be running.
+
+        Return None if the token may not find out.
+        """
         try:
             created_at = await self._destination.read_own_creation(node.kind, node.id)
         except DestinationReadError as error:
             if error.cause is not ResponseCause.PERMISSION_DENIED:
                 raise
-            return False  # The token may not view accounts.
+            return None  # The token may not view accounts.
         if created_at is None:
             return False
         margin = timedelta(seconds=self._timeouts.margin)  # Infrahub and the ledger have different clocks.
@@ -187,7 +190,7 @@ class WriteComparison:
         return {name for name in readable if not self._lookup.matches(node, name, values[name])}
 
     def _report_match(
-        self, node: ObservedObject, planned: Mapping[str, Any], *, adopted: bool = False
+        self, node: ObservedObject, planned: Mapping[str, Any], *, adopted: bool = False, existed: bool = False
     ) -> WriteObserved:
         """Report a node whose readable fields have their planned values."""
         kind = self._schema.kinds[node.kind]
@@ -199,7 +202,13 @@ class WriteComparison:
         omitted_fields = list(find_unsent_nulls(self._operation, kind))
         peer_ids = collect_peer_ids(self._operation, self._find_compared_peer)
         return self._report(
-            "seen", reason, node_id=node.id, adopted=adopted, omitted_fields=omitted_fields, peer_ids=peer_ids
+            "seen",
+            reason,
+            node_id=node.id,
+            adopted=adopted,
+            existed=existed,
+            omitted_fields=omitted_fields,
+            peer_ids=peer_ids,
         )
 
     def _find_compared_peer(self, kind: str, identity: Identity) -> str | None:

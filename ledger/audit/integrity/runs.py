@@ -5,7 +5,7 @@ remaining events of that run will usually be inconsistent.
 """
 
 import json
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import NamedTuple
@@ -14,6 +14,7 @@ from pydantic import ValidationError
 
 from ledger.audit.integrity.additions import parse_known_keys
 from ledger.audit.integrity.allowances import StartCount
+from ledger.audit.integrity.old_counts import find_field_changes_by_name, omit_removed_links
 from ledger.audit.integrity.records import is_canonical
 from ledger.audit.integrity.results import Check, VerifyReport
 from ledger.core.text import sanitize_message
@@ -31,7 +32,7 @@ from ledger.lifecycle.proposals import must_be_proposed
 from ledger.lifecycle.rule_names import collect_reached_kinds
 from ledger.plan.changes import join_records
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import read_observed_values
+from ledger.plan.coverage import CoverageLine, read_observed_values
 from ledger.plan.errors import UnserializablePayloadValueError
 from ledger.plan.holds import Hold
 from ledger.plan.ids import OperationId
@@ -114,6 +115,7 @@ class RunEvents:
     Attributes:
         policies: The recorded policy at each start or resumption, by position.
         counts: What those events have counted towards the rules on fields, if anything.
+        counted_by_id: The positions of those events that have ``counts_by_id``.
     """
 
     id: str
@@ -121,6 +123,7 @@ class RunEvents:
     events: list[StoredEvent] = field(default_factory=list)
     policies: dict[int, PolicyChanged] = field(default_factory=dict)
     counts: dict[int, StartCount] = field(default_factory=dict)
+    counted_by_id: set[int] = field(default_factory=set)
 
 
 class CheckedPlan(NamedTuple):
@@ -130,12 +133,14 @@ class CheckedPlan(NamedTuple):
         operations: They lack their values, unless an approval rule names their kind or field.
         claims: Those that force.
         old_values: What the updates replace, if a rule on a field applies. None if the plan does not say.
+        lines: The coverage lines with the ids of peers that such a rule may count.
     """
 
     operations: list[PlannedOperation]
     claims: list[ClaimChange]
     holds: Sequence[Hold]
     old_values: OldValues | None = None
+    lines: Sequence[CoverageLine] = ()
 
 
 def parse_valid_body(event: StoredEvent) -> Body | None:
@@ -221,8 +226,19 @@ def _parse_plan(run: RunEvents, files: PlanFiles, report: VerifyReport) -> Check
     if has_unknown_keys:
         report.add_unknown(Check.PLANS, run.events[0].position, f"The plan of run {run.id} has an unknown key.")
     if any(get_field_rules(policy.require_approval) for policy in run.policies.values()):
-        return plan._replace(old_values=_read_old_values(manifest, plan.operations, files))
+        lines = _read_lines_with_peer_ids(files, reached_kinds) if run.counted_by_id else []
+        return plan._replace(old_values=_read_old_values(manifest, plan.operations, files), lines=lines)
     return plan
+
+
+def _read_lines_with_peer_ids(files: PlanFiles, kinds: Container[str]) -> list[CoverageLine]:
+    lines = []
+    for data in files.coverage:
+        if b'"new_peer_ids"' in data:
+            line, _ = parse_known_keys(CoverageLine, data)
+            if line.kind in kinds:
+                lines.append(line)
+    return lines
 
 
 def _read_old_values(
@@ -330,13 +346,17 @@ def _are_planned_peers(operation: PlannedOperation, peer_ids: Mapping[str, list[
 
 def check_approvals(run: RunEvents, commit: PlanCommit, plan: CheckedPlan, report: VerifyReport) -> None:
     """Report each start or resumption that lacks an approval which it needed."""
-    changes = join_records(plan.operations, claims=plan.claims).changes
+    changes = join_records(plan.operations, plan.lines, plan.claims).changes
     approval_events = [event for event in run.events if event.kind in APPROVAL_KINDS]
     for position, policy in run.policies.items():
         approval = fold_approval([event for event in approval_events if event.position < position])
         required = policy.get_approval_policy(commit.source)
-        matched = match_approval_rules(changes, policy.reach, required, policy.max_deletes)
-        changed = find_field_changes(changes, plan.old_values, required, policy.reach)
+        if position in run.counted_by_id:
+            matched = match_approval_rules(changes, policy.reach, required, policy.max_deletes)
+            changed = find_field_changes(changes, plan.old_values, required, policy.reach)
+        else:
+            matched = match_approval_rules(omit_removed_links(changes), policy.reach, required, policy.max_deletes)
+            changed = find_field_changes_by_name(plan.operations, plan.old_values, required, policy.reach)
         count = run.counts.get(position, StartCount(listed={}, earlier={}))
         matched |= match_field_rules(changed, required, None if plan.old_values is None else Usage(count.earlier))
         rule_reasons = [hold.reason for hold in [*matched, *plan.holds] if hold.cause == "approval_rule"]

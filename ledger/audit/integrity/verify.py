@@ -386,6 +386,8 @@ class _LogVerifier:
             run.commit = body.commit
         elif event.kind in START_KINDS:
             run.policies[event.position] = self._policy
+            if isinstance(body, StartBody) and body.counts_by_id:
+                run.counted_by_id.add(event.position)
             if isinstance(body, StartBody) and body.unapproved:
                 run.counts[event.position] = self._recent_starts.add(event.recorded_at, body.unapproved)
             if event.kind == EventKind.DELIVERY_STARTED and run.commit is not None:

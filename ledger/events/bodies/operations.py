@@ -47,6 +47,7 @@ class OperationApplied(CheckedWrite, LinkedWrite):
       schema, a reader could not distinguish them from attributes.
     - ``unchanged_fields`` lists the fields that the plan changes, but that already had the new value before the run.
     - ``adopted`` is True if a create wrote to an object that somebody else has created since planning.
+    - ``existed`` makes such a create count as an update. Events up to release 1.0.0rc5 lack it, and keep their counts.
     """
 
     node_id: str
@@ -57,6 +58,7 @@ class OperationApplied(CheckedWrite, LinkedWrite):
     omitted_fields: list[str] = Field(default=[])
     unchanged_fields: list[str] = Field(default_factory=list, exclude_if=lambda value: not value)
     adopted: bool = Field(default=False, exclude_if=lambda value: not value)
+    existed: bool = Field(default=False, exclude_if=lambda value: not value)
 
 
 class OperationSkipped(Body):
@@ -136,6 +138,7 @@ class WriteObserved(LinkedWrite):
         node_id: The node, if the effect is seen.
         adopted: The object of a create exists, but its id, creator and creation time do not show that this run created
             it.
+        existed: They show that it did not, so the create counts as an update.
         omitted_fields: As in :class:`OperationApplied`.
         peer_ids: The peers that the node has, if the effect is seen.
     """
@@ -145,6 +148,7 @@ class WriteObserved(LinkedWrite):
     reason: str
     node_id: str | None = None
     adopted: bool = False
+    existed: bool = Field(default=False, exclude_if=lambda value: not value)
     omitted_fields: list[str] = Field(default=[])
 
     @model_validator(mode="after")

@@ -50,9 +50,12 @@ class StartBody(Body, ProofFields):
     Attributes:
         unapproved: For each approval rule on a field, a hash of each object on which the run changes that field without
             an approver.
+        counts_by_id: The destination has a rule on a kind or field, and the writer has counted by node id, including
+            the objects that a delete unlinks. Writers up to release 1.0.0rc5 counted the far end of a link by its name.
     """
 
     unapproved: dict[str, list[str]] = Field(default_factory=dict, exclude_if=lambda value: not value)
+    counts_by_id: bool = Field(default=False, exclude_if=lambda value: not value)
 
 
 class RunStarted(StartBody):

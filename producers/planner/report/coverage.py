@@ -60,8 +60,9 @@ def build_coverage(
     for draft in ordered.drafts:
         tier = final[draft.operation_id].tier
         line_of_write = builder.cover_write(draft, tier, undone.notes.get(draft.record, ()), doubts.get(draft.record))
+        recreates = undone.recreated.get(draft.record) if line_of_write.undone_edits else None
+        line_of_write = _add_node_ids(line_of_write, draft, diff.matches, recreates)
         if line_of_write.undone_edits:
-            line_of_write = _add_node_ids(line_of_write, draft, diff.matches, undone.recreated.get(draft.record))
             line_of_write = _add_overridden_keeps(line_of_write, kept_by_others)
         lines.append(line_of_write)
     unchanged = []
@@ -89,13 +90,17 @@ def build_coverage(
 
 
 def _add_node_ids(line: CoverageLine, draft: Draft, matches: Matches, recreates: NodeId | None) -> CoverageLine:
-    """Return the line of a write that undoes edits, with the ids by which a keep of those edits outlasts renames."""
+    """Return the line of a write with the ids by which rules count peers, and keeps and rejections outlast renames."""
     new_peer_ids: dict[str, list[str | None]] = {}
     for link in draft.operation.relationships or ():
-        if recreates is None and link.field not in line.undone_edits:
+        if line.action == "update" and link.field not in line.differences:
             continue
         object_ids = matches.get_ids(ObjectRef.build(kind, identity) for kind, identity in link.typed_peers)
-        new_peer_ids[link.field] = [item if item in matches.destination.nodes else None for item in object_ids]
+        peer_ids: list[str | None] = [item if item in matches.destination.nodes else None for item in object_ids]
+        if line.action == "update" or recreates is not None or any(peer_ids):
+            new_peer_ids[link.field] = peer_ids
+    if not new_peer_ids and recreates is None:
+        return line
     return line.model_copy(update={"new_peer_ids": new_peer_ids, "recreates": recreates})
 
 

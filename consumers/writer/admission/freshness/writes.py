@@ -97,8 +97,8 @@ class WriteCheck:
         return self._existing_nodes.get(create.operation_id) == node_id
 
     @property
-    def found_creates(self) -> Container[str]:
-        """The ids of the creates for which :meth:`was_found` can be true."""
+    def found_creates(self) -> Mapping[str, str]:
+        """The node for which :meth:`was_found` is true, by the operation id of a create."""
         return self._existing_nodes
 
     async def check_remaining(self) -> list[Finding]:

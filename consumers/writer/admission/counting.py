@@ -1,0 +1,100 @@
+"""Count the existing objects on which a plan changes a protected field.
+
+The count takes the plan's word for the ids of linked objects, and looks up those that the plan does not state. A wrong
+count allows nothing, because the rule guard sends no write that would change an object which was not counted.
+"""
+
+import asyncio
+from collections.abc import Mapping, Set
+from typing import Any
+
+from consumers.writer.admission.checks import Admission
+from consumers.writer.admission.freshness.observations import Observations
+from ledger.infrahub.nodes import list_peers
+from ledger.lifecycle.field_changes import (
+    FieldChanges,
+    FoundNodes,
+    find_field_changes,
+    get_field_rules,
+    get_old_values,
+)
+from ledger.lifecycle.field_rules import list_marks
+from ledger.lifecycle.rule_names import collect_far_ends
+from ledger.plan.canonical import canonical_json_text, canonical_operation_id
+from ledger.plan.read import PlanArtifact
+
+
+async def count_field_changes(admission: Admission, artifact: PlanArtifact) -> FieldChanges:
+    """Return what an admitted plan changes under each rule on a field."""
+    policy = admission.destination_policy
+    rules = get_field_rules(policy.require_approval)
+    if not rules:
+        return {}
+    creates = _collect_found_creates(admission)
+    far_ends = {far_end for rule in rules for far_end in collect_far_ends(policy.reach, rule)}
+    found = FoundNodes(creates, await _find_peers(admission, artifact, far_ends, creates))
+
+    def find() -> FieldChanges:
+        changes, old_values = artifact.content.changes, get_old_values(artifact)
+        return find_field_changes(changes, old_values, policy.require_approval, policy.reach, found)
+
+    return await asyncio.to_thread(find)
+
+
+async def list_unapproved(admission: Admission, artifact: PlanArtifact) -> dict[str, list[str]]:
+    """Return the objects that a run which may start counts towards each rule on a field."""
+    if admission.has_approver:
+        return {}
+    return list_marks(await count_field_changes(admission, artifact))
+
+
+def _collect_found_creates(admission: Admission) -> dict[str, str]:
+    """Return the existing node of each create that has one, including those from before a resumption."""
+    history = admission.history
+    found = dict(admission.freshness.found_creates)
+    for operation_id in history.adopted:
+        if node_id := history.node_ids.get(operation_id) or history.seen[operation_id].node_id:
+            found[operation_id] = node_id
+    return found
+
+
+async def _find_peers(
+    admission: Admission, artifact: PlanArtifact, far_ends: Set[str], found_creates: Mapping[str, str]
+) -> dict[str, str]:
+    """Return the node id of each existing peer at a far end for which the plan states none, by the peer's name."""
+    if not far_ends:
+        return {}
+    peers = await asyncio.to_thread(_collect_peers_without_ids, artifact, far_ends)
+    create_ids = {operation.operation_id for operation in artifact.operations if operation.action == "create"}
+    node_ids = {}
+    to_look_up = {}
+    for name, peer in peers.items():
+        create_id = canonical_operation_id("create", peer["peer_kind"], peer["identity"])
+        if create_id in found_creates:
+            node_ids[name] = found_creates[create_id]
+        elif create_id not in create_ids:
+            to_look_up[name] = peer
+    if not to_look_up:
+        return node_ids
+
+    observations = await asyncio.to_thread(Observations, artifact)
+    lookup = observations.create_lookup(admission.destination.reader, admission.destination.schema, admission.history)
+    await lookup.resolve(to_look_up.values())
+    for name, peer in to_look_up.items():
+        [node_id] = lookup.get_peer_ids(peer)
+        if node_id is not None:
+            node_ids[name] = node_id
+    return node_ids
+
+
+def _collect_peers_without_ids(artifact: PlanArtifact, far_ends: Set[str]) -> dict[str, Any]:
+    peers = {}
+    for change in artifact.content.writes:
+        for reference in change.merge_operations().relationships or ():
+            if f"{change.kind}.{reference.field}" not in far_ends:
+                continue
+            stated_ids = change.line.new_peer_ids.get(reference.field, []) if change.line else []
+            for index, peer in enumerate(list_peers(reference.value)):
+                if index >= len(stated_ids) or stated_ids[index] is None:
+                    peers[canonical_json_text(peer)] = peer
+    return peers
