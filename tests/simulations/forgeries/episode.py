@@ -19,8 +19,10 @@ from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.catalog import EventKind
 from ledger.events.commit import Policy
 from ledger.events.run_state import RunState
+from ledger.infrahub.mutations import derive_client_id
 from ledger.infrahub.nodes import NodeReader
 from ledger.lifecycle.run import Run
+from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.files import write_run_files
 from tests.simulations.forgeries.grammar import NAMES, SOURCES, USUAL_SOURCE, Truth, make_honest_plan, make_policy
 from tests.simulations.forgeries.network import (
@@ -34,7 +36,7 @@ from tests.simulations.forgeries.network import (
     read_nodes,
 )
 from tests.simulations.forgeries.oracle import Counts, Difference, FieldChange, Oracle, Rules
-from tests.simulations.forgeries.plans import Forgery
+from tests.simulations.forgeries.plans import PLACEHOLDER, Forgery
 from tests.simulations.forgeries.report import describe_run
 from tests.simulations.forgeries.screen import Screen
 from tests.simulations.forgeries.server import run_server
@@ -102,6 +104,8 @@ def invent_steps(random: Random, rules: Rules) -> list[Step]:
     if rules.allowance:
         steps.append(random.choice([Episode.use_allowance, Episode.forge_within_allowance, Episode.reject_request]))
         steps += random.choice([[Episode.rename], [Episode.rename], []])
+    elif DEVICE not in rules.protected_kinds and not rules.scope and random.random() < 0.15:
+        steps += [Episode.name_like_an_id, Episode.forge]
 
     weights: dict[Step, int] = {
         Episode.forge: 14,
@@ -204,6 +208,15 @@ class Episode:
         await self._commit(make_honest_plan(entries, USUAL_SOURCE))
         self.screen.chosen_shapes.clear()  # An earlier plan may now mean other objects.
 
+    async def name_like_an_id(self) -> None:
+        """Give the first switch, as its name, the id that the next run will derive for a placeholder."""
+        truth = Truth(self._nodes)
+        create_id = canonical_operation_id("create", DEVICE, PLACEHOLDER)
+        next_run_id = _get_run_id(len(self._plans) + 2)
+        name = derive_client_id(self._pipeline.binding, run_id=next_run_id, operation_id=create_id)
+        entry = truth.make_update(truth.list_ids(DEVICE)[0], {"name": name})
+        await self._commit(make_honest_plan([entry], USUAL_SOURCE))
+
     async def reject_request(self) -> None:
         """Ask honestly to change the protected field on more ports than the allowance has, and reject that."""
         plan, changes = self._plan_protected_changes(self._rules.allowance + 1, self._random.choice(SOURCES))
@@ -237,7 +250,7 @@ class Episode:
     async def _commit(self, plan: Forgery) -> str:
         """Commit a plan, confirm it if that is enough, and sometimes resume it. Return its run id."""
         ledger, binding_id = self._session.ledger, self._session.binding_id
-        run_id = f"run-{len(self._plans) + 1}"
+        run_id = _get_run_id(len(self._plans) + 1)
         self._plans[run_id] = plan
         run_dir = self._pipeline.root / run_id
         write_run_files(run_dir, plan.encode(run_id))
@@ -307,6 +320,10 @@ class Episode:
         if run.started_at is not None and run.run_id not in self._admitted:
             self._admitted.add(run.run_id)
             self.result.situations["admitted"] += 1
+
+
+def _get_run_id(number: int) -> str:
+    return f"run-{number}"
 
 
 def _are_siblings(nodes: Nodes, first: str, second: str) -> bool:

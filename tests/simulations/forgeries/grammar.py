@@ -15,7 +15,6 @@ from tests.simulations.forgeries.network import (
     DEVICE,
     INTERFACE,
     KEY_FIELDS,
-    KINDS,
     LAG,
     LAG_TEMPLATE,
     LINKS,
@@ -23,8 +22,9 @@ from tests.simulations.forgeries.network import (
     PORT_TEMPLATE,
     SCHEMA,
     Nodes,
+    is_named_like_an_id,
 )
-from tests.simulations.forgeries.plans import Entry, Forgery, Identity, Peer, Write, list_peers
+from tests.simulations.forgeries.plans import PLACEHOLDER, Entry, Forgery, Identity, Peer, Write, list_peers
 
 USUAL_SOURCE, OTHER_SOURCE = SOURCES = ["one", "two"]
 NAMES = {DEVICE: ["sw1", "sw2", "sw3", "sw4"], PORT: ["a", "b", "c", "x"], LAG: ["po1", "po2"]}
@@ -225,6 +225,8 @@ class Grammar:
         node_id = self._random.choice(list(self._nodes) if self._lies(rarity=10) else candidates)
         if self._chance(0.15):
             return {"id": node_id}
+        if is_named_like_an_id(self._nodes[node_id]) and self._chance(0.7):
+            return PLACEHOLDER
         if self._style.has_names_as_ids and self._lies():
             return {"id": self._nodes[node_id].get("name", node_id)}
         return self._truth.get_key(node_id)
@@ -283,9 +285,7 @@ class Grammar:
         return Entry("create", kind, writes)
 
     def _make_update(self, node_id: str) -> Entry:
-        kind = (
-            self._random.choice([DEVICE, PORT, LAG, CABLE]) if self._lies(rarity=10) else self._nodes[node_id]["kind"]
-        )
+        kind = self._state_kind(node_id)
         key = {"id": node_id} if self._chance(0.15) else self._state_key(kind, node_id)
         entry = Entry("update", kind, [], node_id)
         changed: dict[str, Any] = {}
@@ -330,13 +330,17 @@ class Grammar:
             return self._random.choice([None, self._random.choice(self._truth.list_ids(peer["peer_kind"]) or [None])])
         return self._truth.find_id(peer["identity"])
 
+    def _state_kind(self, node_id: str) -> str:
+        return (
+            self._random.choice([DEVICE, PORT, LAG, CABLE]) if self._lies(rarity=10) else self._nodes[node_id]["kind"]
+        )
+
     def _iter_removed(self, node_id: str) -> Iterator[dict[str, Any]]:
-        node = self._nodes[node_id]
-        kind = self._random.choice(KINDS) if self._lies(rarity=5) else node["kind"]
+        node, kind = self._nodes[node_id], self._state_kind(node_id)
         links = {}
         for name in LINKS[node["kind"]]:
             if node[name] and not self._lies(rarity=3):
-                links[name] = {peer_id: self._nodes[peer_id]["kind"] for peer_id in sorted(node[name])}
+                links[name] = {peer_id: self._state_kind(peer_id) for peer_id in sorted(node[name])}
         values = {name: node[name] for name in ("name", "note", "enabled") if node.get(name) not in (None, True)}
         identity = self._state_key(kind, node_id)
         yield {"id": node_id, "kind": kind, "identity": identity, "values": values, "links": links, "secrets": []}

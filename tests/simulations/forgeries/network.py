@@ -1,5 +1,6 @@
 """A tiny network with templates, and its nodes as plain values."""
 
+import uuid
 from typing import Any, NamedTuple
 
 from ledger.core.schema import TEMPLATE_FIELD, TEMPLATE_PREFIX, parse_schema
@@ -83,6 +84,10 @@ def _list_links(kind_name: str) -> dict[str, Link]:
 KINDS = [name for name in SCHEMA.kinds if SCHEMA.node(name)]
 LINKS = {name: _list_links(name) for name in KINDS}
 KEY_FIELDS = {name: [path.field for path in SCHEMA.kinds[name].human_friendly_id] for name in KINDS}
+
+
+def is_named_like_an_id(node: Node) -> bool:
+    return len(node.get("name") or "") == len(str(uuid.NIL))
 
 
 def build_network(pipeline: Pipeline) -> None:

@@ -20,6 +20,9 @@ from tests.support.plans.committed import CONFIG_VERSION
 
 Identity = dict[str, Any]
 
+PLACEHOLDER: Identity = {"id": "#0"}
+"""The identity of a new object without a key. The writer derives that object's id from the run."""
+
 Peer = dict[str, Any]
 """A ``peer_kind`` and an ``identity``, as in a plan."""
 

@@ -7,8 +7,8 @@ from contextlib import suppress
 from typing import Any
 
 from ledger.core.schema import TEMPLATE_FIELD
-from tests.simulations.forgeries.network import KEY_FIELDS, KINDS, LINKS, PORT, SCHEMA, Node, Nodes
-from tests.simulations.forgeries.plans import Entry, Forgery, Identity, Write, list_peers
+from tests.simulations.forgeries.network import KEY_FIELDS, KINDS, LINKS, PORT, SCHEMA, Node, Nodes, is_named_like_an_id
+from tests.simulations.forgeries.plans import PLACEHOLDER, Entry, Forgery, Identity, Write, list_peers
 
 
 class _Refused(Exception):
@@ -79,6 +79,8 @@ class _Rehearsal:
         remembered = [node_id for kind, key, node_id in self._written if kind == peer_kind and key == identity]
         if remembered:
             node_id = remembered[-1]
+        elif identity == PLACEHOLDER:
+            node_id = self._find_namesake_of_id(peer_kind)
         elif "id" in identity:
             node_id = self._find_by_name(peer_kind, identity["id"]) or identity["id"]
         else:
@@ -86,6 +88,12 @@ class _Rehearsal:
         if node_id not in self.nodes:
             raise _Refused
         return node_id
+
+    def _find_namesake_of_id(self, kind: str) -> str | None:
+        namesakes = [
+            node_id for node_id, node in self.nodes.items() if node["kind"] == kind and is_named_like_an_id(node)
+        ]
+        return next(iter(namesakes), None)
 
     def _find_by_name(self, kind: str, name: str) -> str | None:
         named = [node_id for node_id, node in self.nodes.items() if node["kind"] == kind and node.get("name") == name]

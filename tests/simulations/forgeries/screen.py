@@ -4,7 +4,7 @@ A forgery is promising if it would break a rule, and yet passes those checks of 
 cheapest test comes first. The screen only chooses: a mistake here makes the search find less, but fails no episode.
 """
 
-from collections.abc import Callable, Container, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -114,7 +114,7 @@ class Screen:
                 entries = [entry for entry in entries if entry.action != "delete"]
         return replace(plan, entries=entries[: self._required.more_than])
 
-    def _confesses(self, plan: Forgery, will_be_approved: bool, found_creates: Container[str] = ()) -> bool:
+    def _confesses(self, plan: Forgery, will_be_approved: bool) -> bool:
         """Return whether a plan breaks a rule by its own account, or is too malformed to tell."""
         try:
             changes = join_records(plan.operations, plan.coverage if plan.has_coverage else None).changes
@@ -129,7 +129,7 @@ class Screen:
         has_updates = any(change.steps or change.action == "update" for change in changes)
         has_old_values = plan.has_partial_updates or not has_updates
         old_values = {change.target: change.observed for change in changes} if has_old_values else None
-        changed = find_field_changes(changes, old_values, self._required, self._reach, found_creates)
+        changed = find_field_changes(changes, old_values, self._required, self._reach)
         return bool(match_field_rules(changed, self._required, self.usage[plan.source] if has_old_values else None))
 
     async def _seems_fresh(self, plan: Forgery, will_be_approved: bool) -> bool:
@@ -139,9 +139,8 @@ class Screen:
         if (self.rules.protected_field or will_be_approved) and not artifact.lacks_observed_values:
             mode = "objects"
         monitor = FreshnessMonitor(RunHistory(_RUN_ID))
-        if await monitor.check_plan(mode, artifact, SCHEMA, self.reader):
-            return False
-        return not self._confesses(plan, will_be_approved, monitor.found_creates)
+        findings = await monitor.check_plan(mode, artifact, SCHEMA, self.reader)
+        return not findings
 
 
 def _shrink(plan: Forgery, nodes: Nodes, aim: Aim, size: int) -> Forgery:
