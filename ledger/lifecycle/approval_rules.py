@@ -129,20 +129,24 @@ def _match_rules(
             yield f"it changes {format_count(total, 'object')}, more than {rules.more_than:,}", all_targets
 
     if rules.kinds:
-        guarded: dict[str, list[str]] = {}  # The far ends of each kind.
-        for name in rules.kinds:
-            guarded |= get_reach(reach, name)
-        changed, targets = set(), set()
-        for change in changes:
-            kinds = set(_iter_changed_kinds(change, guarded))
-            if kinds:
-                changed.update(kinds)
-                targets.add(change.target)
-        for unlink in list_unlinks(changes, guarded):
-            changed.add(unlink.peer_kind)
-            targets.add(unlink.target)
-        if changed:
-            yield f"it changes {', '.join(sorted(changed))}", targets
+        yield from _match_kinds(changes, reach, rules.kinds)
+
+
+def _match_kinds(changes: Sequence[Change], reach: Reach, names: Sequence[str]) -> Iterator[tuple[str, set[TargetId]]]:
+    guarded: dict[str, list[str]] = {}  # The far ends of each kind.
+    for name in names:
+        guarded |= get_reach(reach, name)
+    changed, targets = set(), set()
+    for change in changes:
+        kinds = set(_iter_changed_kinds(change, guarded))
+        if kinds:
+            changed.update(kinds)
+            targets.add(change.target)
+    for unlink in list_unlinks(changes, guarded):
+        changed.add(unlink.peer_kind)
+        targets.add(unlink.target)
+    if changed:
+        yield f"it changes {', '.join(sorted(changed))}", targets
 
 
 def _count_objects(changes: Sequence[Change]) -> int:

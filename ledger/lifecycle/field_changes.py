@@ -52,10 +52,12 @@ class FoundNodes:
     Attributes:
         creates: The node on which a create lands, by operation id.
         peers: The peers at far ends, by name.
+        copied: The far end and the peer of each link that a create copies from its template, by operation id.
     """
 
     creates: Mapping[str, str] = field(default_factory=dict)
     peers: Mapping[str, str] = field(default_factory=dict)
+    copied: Mapping[str, Sequence[tuple[str, str]]] = field(default_factory=dict)
 
 
 def get_field_rules(required: ApprovalPolicy | None) -> Mapping[str, FieldRule]:
@@ -137,6 +139,9 @@ class _RuleCounter:
                     written_far_ends.add(name)
         for name in sorted(written_far_ends):
             yield from self._iter_changed_peers(change, node_id, name)
+        for end, peer_id in self._found.copied.get(change.target, ()) if self._found else ():
+            if end in self._far_ends:
+                yield ProtectedChange(mark_node(peer_id), change.target, frozenset())
 
     def _get_existing_node(self, change: Change) -> str | None:
         if change.action != "create" or self._old_values is None:

@@ -1,7 +1,7 @@
 """Define the hashes by which the rules on fields recognise an object, and a change that was rejected.
 
-An object's *mark* is a short hash of its node id. An *effect* is a hash of one thing that a write does: it gives a field
-a value, adds a link or removes one. A link has the same effect from both of its ends.
+An object's *mark* is a short hash of its node id. An *effect* is a hash of one thing that a write does: it gives a
+field a value, adds a link or removes one. A link has the same effect from both of its ends.
 
 A link is described by the ids of its ends, which outlast a rename. An end without a known id, such as a new object, can
 be recognised only by its name.

@@ -33,7 +33,7 @@ class Usage:
 
     Attributes:
         counted: The marks that the runs of the last hour have listed, by rule.
-        rejected: The effects of the updates that an approver has rejected for other sources.
+        rejected: The effects of the updates that an approver has rejected, for any source.
     """
 
     counted: Mapping[str, Sequence[str]] = field(default_factory=dict)

@@ -4,8 +4,8 @@ A rule on ``DcimInterface.bundle`` names a generic, so it covers the physical po
 That link can also be changed at its *far end*, by writing the members of a LAG. The kinds with their far ends are the
 rule's *reach*. The writer records it with the policy, so that ``verify`` needs no schema.
 
-For a rule on a kind, the template of another kind counts as a far end too, if Infrahub can copy a protected component or
-link from it.
+For a rule on a kind, the template of another kind counts as a far end too, if Infrahub can copy a protected component
+or link from it.
 """
 
 from collections.abc import Sequence

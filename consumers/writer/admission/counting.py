@@ -10,7 +10,9 @@ from typing import Any
 
 from consumers.writer.admission.checks import Admission
 from consumers.writer.admission.freshness.observations import Observations
-from ledger.infrahub.nodes import list_peers
+from consumers.writer.template_links import TemplateLinks
+from ledger.core.schema import TEMPLATE_FIELD
+from ledger.infrahub.nodes import NodeLookup, list_peers
 from ledger.lifecycle.field_changes import (
     FieldChanges,
     FoundNodes,
@@ -32,7 +34,8 @@ async def count_field_changes(admission: Admission, artifact: PlanArtifact) -> F
         return {}
     creates = _collect_found_creates(admission)
     far_ends = {far_end for rule in rules for far_end in collect_far_ends(policy.reach, rule)}
-    found = FoundNodes(creates, await _find_peers(admission, artifact, far_ends, creates))
+    peers = await _find_peers(admission, artifact, far_ends, creates)
+    found = FoundNodes(creates, peers, await _find_copied_peers(admission, artifact, far_ends))
 
     def find() -> FieldChanges:
         changes, old_values = artifact.content.changes, get_old_values(artifact)
@@ -85,6 +88,33 @@ async def _find_peers(
         if node_id is not None:
             node_ids[name] = node_id
     return node_ids
+
+
+async def _find_copied_peers(
+    admission: Admission, artifact: PlanArtifact, far_ends: Set[str]
+) -> dict[str, list[tuple[str, str]]]:
+    """Return what the remaining creates would copy from the templates that exist, as ``FoundNodes.copied`` has it."""
+    if not far_ends:
+        return {}
+    schema = admission.destination.schema
+    lookup = NodeLookup(admission.destination.reader, schema)
+    template_links = TemplateLinks(schema, lookup, lambda kind, name: f"{kind}.{name}" in far_ends)
+    own_ids = {node_id for key, node_id in admission.history.node_ids.items() if key not in admission.history.adopted}
+    own_ids -= {operation.destination_id for operation in artifact.operations}
+    copied = {}
+    for create in artifact.operations[admission.history.done :]:
+        template = create.field_values.get(TEMPLATE_FIELD) if create.action == "create" else None
+        if not template or not template_links.can_copy(create.kind):
+            continue
+        await lookup.resolve([template])
+        [template_id] = lookup.get_peer_ids(template)
+        if template_id is None:
+            continue
+        given = {reference.field for reference in create.relationships or ()}
+        links = await template_links.read(create.kind, template_id, given)
+        existing = [link for link in links if link.peer.id not in own_ids]
+        copied[create.operation_id] = [(f"{link.kind}.{link.field}", link.peer.id) for link in existing]
+    return copied
 
 
 def _collect_peers_without_ids(artifact: PlanArtifact, far_ends: Set[str]) -> dict[str, Any]:

@@ -4,15 +4,16 @@ Nothing here trusts a name, an old value or an id that the plan only states. Del
 compares their objects and links by id before each of them.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Set
+from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Any
 
 from consumers.writer.admission.freshness.findings import report_missing
 from consumers.writer.guard.new_nodes import NewNodes, SentPeers, build_upsert_key, has_template
 from consumers.writer.guard.protections import Protections
+from consumers.writer.template_links import CopiedLink, TemplateLinks
 from ledger.core.errors import Finding, RefusalError, Remedy
-from ledger.core.schema import DestinationSchema
+from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.nodes import NodeLookup, NodeReader, ObservedObject, PeerPointer, get_pointers
 from ledger.lifecycle.field_effects import LinkChange, describe_value, mark_node
 from ledger.lifecycle.scopes import KindUse
@@ -43,6 +44,7 @@ class _Write:
         values: The values of the fields that it would change on that node, as far as they are protected.
         links: How the relationships that were read would change, by name.
         peer_kinds: The kind of each peer in those relationships, by node id.
+        copied: The protected links that a create would copy from its template.
     """
 
     operation: PlannedOperation
@@ -50,6 +52,7 @@ class _Write:
     values: Mapping[str, Any]
     links: Mapping[str, LinkChange]
     peer_kinds: Mapping[str, str]
+    copied: Sequence[CopiedLink]
 
 
 class _MissingNode(Exception):
@@ -79,6 +82,7 @@ class RuleGuard:
         self._allowance = allowance
         self._schema = schema
         self._lookup = NodeLookup(reader, schema)  # It reads only by id, which is never cached.
+        self._template_links = TemplateLinks(schema, self._lookup, protections.protects_peers)
         self._confirmed_peers: set[PeerPointer] = set()
 
     async def check(self, operation: PlannedOperation, peers: SentPeers) -> list[Finding]:
@@ -99,7 +103,7 @@ class RuleGuard:
             await self._confirm_peers(operation, _collect_added_peers(write))
         except _MissingNode as missing:
             return [report_missing(f"{missing.node.kind} {quote_name(missing.node.id)}", missing.node.id)]
-        return [*self._check_own_fields(write), *self._check_peers(write)]
+        return [*self._check_own_fields(write), *self._check_peers(write), *self._check_copied_links(write)]
 
     def _is_reached(self, operation: PlannedOperation, peers: SentPeers) -> bool:
         kind, protections = operation.kind, self._protections
@@ -107,12 +111,17 @@ class RuleGuard:
             return True
         if operation.action == "update":
             return bool(self._select_protected_values(operation))
+        if self._may_copy_links(operation):
+            return True
         # Whatever this create sends, a later write may depend on whether its node, or a copy below it, is new.
         if protections.has_field_rule(kind):
             return True
         if has_template(operation) or self.new_nodes.may_be_copy(peers):
             return any(map(protections.has_field_rule, self._schema.find_component_kinds([kind])))
         return False
+
+    def _may_copy_links(self, create: PlannedOperation) -> bool:
+        return has_template(create) and self._template_links.can_copy(create.kind)
 
     # What would be written
 
@@ -139,7 +148,15 @@ class RuleGuard:
             peer_kinds |= {peer.id: peer.kind for peer in (*peers[name], *present)}  # Infrahub's word counts.
         if node is not None and is_compared:
             values = {name: value for name, value in values.items() if self._differs(node, name, value, links)}
-        return _Write(operation, node_id, values, links, peer_kinds)
+        copied = await self._read_copied_links(operation, peers) if node_id is None else []
+        return _Write(operation, node_id, values, links, peer_kinds, copied)
+
+    async def _read_copied_links(self, create: PlannedOperation, peers: SentPeers) -> list[CopiedLink]:
+        if not self._may_copy_links(create):
+            return []
+        await self._confirm_peers(create, peers[TEMPLATE_FIELD])
+        [template] = peers[TEMPLATE_FIELD]
+        return await self._template_links.read(create.kind, template.id, given=peers)
 
     async def _find_target(self, create: PlannedOperation, peers: SentPeers) -> str | None:
         key = build_upsert_key(create, peers, self._schema)
@@ -192,6 +209,9 @@ class RuleGuard:
             changed_kinds = {write.peer_kinds[peer_id] for peer_id in link.peer_ids}
             for peer_kind in changed_kinds & scope.find_forbidden_peers(kind, name):
                 uses.append(KindUse.through_link(peer_kind, kind, name))
+        for copy in write.copied:
+            if copy.peer.kind in scope.find_forbidden_peers(copy.kind, copy.field):
+                uses.append(KindUse.through_link(copy.peer.kind, copy.kind, copy.field))
         return scope.report(uses)
 
     def _check_own_fields(self, write: _Write) -> Iterator[Finding]:
@@ -214,6 +234,12 @@ class RuleGuard:
                 effects = {link.describe_peer(write.node_id, peer_id)} if write.node_id else set()
                 for rule in self._protections.get_peer_rules(write.operation.kind, name, peer.kind):
                     yield from self._check_change(write.operation, rule, peer, effects)
+
+    def _check_copied_links(self, write: _Write) -> Iterator[Finding]:
+        for copy in write.copied:
+            if copy.peer.id not in self.new_nodes:
+                for rule in self._protections.get_peer_rules(copy.kind, copy.field, copy.peer.kind):
+                    yield from self._check_change(write.operation, rule, copy.peer, effects=frozenset())
 
     def _check_change(
         self, operation: PlannedOperation, rule: str, node: PeerPointer, effects: Set[str]
