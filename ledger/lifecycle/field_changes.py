@@ -96,7 +96,7 @@ def find_field_changes(
     changes_by_rule = {}
     for rule in get_field_rules(required):
         counter = _RuleCounter(reach, rule, old_values, found)
-        field_changes = []
+        field_changes: list[ProtectedChange] = []
         for change in changes:
             field_changes += counter.iter_changes(change)
         for unlink in list_unlinks(changes, get_reach(reach, rule)):

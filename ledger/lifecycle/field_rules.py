@@ -70,7 +70,7 @@ def _match_rejected(rule: str, changes: Sequence[ProtectedChange], rejected: Set
     repeats = [change for change in changes if not rejected.isdisjoint(change.effects)]
     if not repeats:
         return {}
-    return _hold(rule, repeats, ", although an approver has rejected that for another source")
+    return _hold(rule, repeats, ", although an approver has rejected that")
 
 
 def _match_allowance(

@@ -101,7 +101,7 @@ async def _find_copied_peers(
     template_links = TemplateLinks(schema, lookup, lambda kind, name: f"{kind}.{name}" in far_ends)
     own_ids = {node_id for key, node_id in admission.history.node_ids.items() if key not in admission.history.adopted}
     own_ids -= {operation.destination_id for operation in artifact.operations}
-    copied = {}
+    copied: dict[str, list[tuple[str, str]]] = {}
     for create in artifact.operations[admission.history.done :]:
         template = create.field_values.get(TEMPLATE_FIELD) if create.action == "create" else None
         if not template or not template_links.can_copy(create.kind):

@@ -141,7 +141,7 @@ class RuleGuard:
             node = await self._read_node(PeerPointer(operation.kind, node_id), names)
 
         links = {}
-        peer_kinds = {}
+        peer_kinds: dict[str, str] = {}
         for name in sorted(link_names):
             present = get_pointers(node, name) if node else ()
             links[name] = LinkChange.between({peer.id for peer in present}, {peer.id for peer in peers[name]})

@@ -46,6 +46,7 @@ from tests.simulations.fuzz.steps import (
     select_site,
 )
 from tests.simulations.fuzz.trial import Trial
+from tests.simulations.guarded_fields import guard_every_field
 
 
 @dataclass
@@ -82,7 +83,8 @@ class Campaign(ExitStack):
         async with installation.open_copy(rules) as context:
             trial = Trial(installation, context, checks, log)
             try:
-                await trial.run(steps)
+                with guard_every_field(trial.situations, always=rules.exempts_cables):
+                    await trial.run(steps)
             except Exception as error:  # noqa: BLE001 - It is shrunk like any other failure.
                 checks.fail(f"nothing raises {type(error).__name__}", traceback.format_exc(limit=-3))
         return Result(list(checks.failures.values()), trial.situations, checks.allowances)

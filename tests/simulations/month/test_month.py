@@ -25,6 +25,7 @@ from ledger import load_settings
 from ledger.app.context import Context
 from ledger.app.reports.audit import rebuild_projections, verify
 from ledger.app.tokens import Role, create_token
+from tests.simulations.guarded_fields import guard_every_field
 from tests.simulations.month.audit import WriteRecord, require_same_history_in_export
 from tests.simulations.month.delivery import Delivery, build_schedules
 from tests.simulations.month.history import History
@@ -77,8 +78,9 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 )
                 keep_sessions([private_dsns["admin"]])  # Every run has a new writer.
                 try:
-                    await month.run(STORIES)
-                    await run_epilogue(month)
+                    with guard_every_field(month.counts):
+                        await month.run(STORIES)
+                        await run_epilogue(month)
                 finally:
                     close_sessions([private_dsns["admin"]])
                     # pytest shows this if the test fails.

@@ -8,6 +8,7 @@ from typing import Any
 from ledger.core.binding import DestinationBinding
 from ledger.events.commit import FreshnessMode, PlanCommit, Policy, commit_id
 from ledger.plan.coverage import CoverageLine
+from ledger.plan.holds import Hold
 from ledger.plan.manifest import PlanHeader, SourceRevision
 from ledger.plan.model import PlannedOperation
 from ledger.plan.read import parse_artifact, read_raw_artifact
@@ -77,6 +78,7 @@ def save(
     partial_updates: bool = False,
     source_revision: SourceRevision | None = None,
     narrows: str | None = None,
+    holds: list[Hold] | None = None,
 ) -> Path:
     """Write the artifact of a run below ``root`` and return its run directory."""
     run_dir = root / "sync" / run_id
@@ -90,6 +92,7 @@ def save(
         partial_updates=partial_updates,
         source_revision=source_revision,
         narrows=narrows,
+        holds=holds,
     )
     write_plan_artifact(run_dir, header, operations, created_at=created_at, coverage=coverage)
     return run_dir

@@ -1,0 +1,1 @@
+"""The rule guard, which holds each write to what admission has allowed."""
