@@ -4,6 +4,7 @@ To add a step, write a method of ``Episode`` that commits a plan or decides on o
 """
 
 import asyncio
+import traceback
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
@@ -69,7 +70,7 @@ class Result:
     """What has happened in an episode.
 
     Attributes:
-        faults: The names of the broken rules, and ``counts`` for each run that has miscounted.
+        faults: The names of the broken rules, ``counts`` for a run that has miscounted, and the writer's exceptions.
         story: A description of each run, for the report of a fault.
         situations: How many plans were drawn, committed and admitted, and how their runs have ended.
     """
@@ -286,13 +287,18 @@ class Episode:
         session, journal = self._session, self._pipeline.sandbox.journal
         before = self._nodes
         journal.clear()
+        faults = []
         for command in await prepare_queue(session.ledger, session.keeper):
-            await execute_command(session, command, Signals(asyncio.Event()))
+            try:
+                await execute_command(session, command, Signals(asyncio.Event()))
+            except Exception as error:  # noqa: BLE001 - It is reported with its plan, like any other fault.
+                faults.append(f"the writer raises {type(error).__name__}")
+                self.result.story.append(traceback.format_exc(limit=-3))
         difference = Difference(before, self._nodes)
         run = await session.ledger.runs.get(session.binding_id, run_id)
         assert run is not None
 
-        faults = self._judge(run, difference, {str(mutation.kind) for mutation in journal.entries()})
+        faults += self._judge(run, difference, {str(mutation.kind) for mutation in journal.entries()})
         self.result.faults += faults
         self.result.story.append(describe_run(run, occasion, self._plans[run_id], difference, faults))
         self._runs[run_id] = run

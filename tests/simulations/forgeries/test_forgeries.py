@@ -17,6 +17,6 @@ async def test_committer_cannot_get_round_a_rule(
     result = await run_episode(seed, tmp_path)
     record_property("situations", dict(result.situations))
     if result.faults:
-        summary = f"Seed {seed} breaks {', '.join(sorted(set(result.faults)))} under {get_rules(seed)}."
+        summary = f"Seed {seed} breaks {sorted(set(result.faults))} under {get_rules(seed)}."
         command = f'FORGERY_SEEDS={seed} make test PYTEST_ARGS="tests/simulations/forgeries"'
         pytest.fail("\n".join([summary, *result.story, f"Repeat it with: {command}"]), pytrace=False)
