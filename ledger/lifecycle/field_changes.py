@@ -9,10 +9,12 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+from ledger.core.schema import DestinationSchema
 from ledger.events.bodies.policy import ApprovalPolicy, ApprovalRules, FieldRule, Reach
 from ledger.lifecycle.field_effects import (
     LinkChange,
     compare_peer_names,
+    describe_spellings,
     describe_value,
     get_stated_link_change,
     mark_node,
@@ -82,6 +84,7 @@ def find_field_changes(
     required: ApprovalPolicy,
     reach: Reach,
     found: FoundNodes | None = None,
+    schema: DestinationSchema | None = None,
 ) -> FieldChanges:
     """Return what a plan changes under each rule on a field.
 
@@ -92,10 +95,11 @@ def find_field_changes(
         required: The destination's ``require_approval``.
         reach: What the names in the rules stand for.
         found: What the writer has looked up. Without it, only the ids in the plan count.
+        schema: With it, the effects include the other spellings of a value.
     """
     changes_by_rule = {}
     for rule in get_field_rules(required):
-        counter = _RuleCounter(reach, rule, old_values, found)
+        counter = _RuleCounter(reach, rule, old_values, found, schema)
         field_changes: list[ProtectedChange] = []
         for change in changes:
             field_changes += counter.iter_changes(change)
@@ -119,11 +123,19 @@ def list_sent_fields(operation: PlannedOperation, old_values: OldValues | None) 
 class _RuleCounter:
     """Finds what creates and updates change under one rule."""
 
-    def __init__(self, reach: Reach, rule: str, old_values: OldValues | None, found: FoundNodes | None) -> None:
+    def __init__(
+        self,
+        reach: Reach,
+        rule: str,
+        old_values: OldValues | None,
+        found: FoundNodes | None,
+        schema: DestinationSchema | None,
+    ) -> None:
         self._near_ends = collect_near_ends(reach, rule)
         self._far_ends = collect_far_ends(reach, rule)
         self._old_values = old_values
         self._found = found
+        self._schema = schema
 
     def iter_changes(self, change: Change) -> Iterator[ProtectedChange]:
         """Yield each existing object whose protected field a change writes, from either end."""
@@ -149,7 +161,10 @@ class _RuleCounter:
         return self._found.creates.get(change.target) if self._found else None
 
     def _describe_write(self, change: Change, operation: PlannedOperation, node_id: str, name: str) -> set[str]:
-        effects = {describe_value(node_id, name, operation.field_values[name])}
+        value = operation.field_values[name]
+        effects = {describe_value(node_id, name, value)}
+        if self._schema is not None and operation.kind in self._schema.kinds:
+            effects |= describe_spellings(node_id, self._schema.kinds[operation.kind], name, value)
         if not any(reference.field == name for reference in operation.relationships or ()):
             return effects
         by_name = self._compare_names(operation, name)

@@ -12,10 +12,12 @@ from collections.abc import Iterable, Set
 from dataclasses import dataclass
 from typing import Any, Self
 
+from ledger.core.schema import Kind
 from ledger.infrahub.nodes import list_peers
 from ledger.plan.canonical import canonical_json_text
 from ledger.plan.changes import Change
 from ledger.plan.model import PlannedOperation
+from ledger.plan.values import normal_form, same_value
 
 _HASH_LENGTH = 16
 
@@ -54,6 +56,17 @@ def mark_node(node_id: str) -> str:
 def describe_value(node_id: str, name: str, value: Any) -> str:
     """Return the effect of giving a field a value."""
     return _hash(canonical_json_text([node_id, name, value]))
+
+
+def describe_spellings(node_id: str, kind: Kind, name: str, value: Any) -> set[str]:
+    """Return the effects of all values that leave a field as this one does. Null stands for an attribute's default."""
+    spellings = [value]
+    if attribute := kind.attributes.get(name):
+        stored = normal_form(attribute, value, kind=kind.kind)
+        spellings.append(stored)
+        if same_value(attribute, stored, attribute.default):
+            spellings.append(None)
+    return {describe_value(node_id, name, spelling) for spelling in spellings}
 
 
 def get_stated_link_change(change: Change, name: str) -> LinkChange | None:

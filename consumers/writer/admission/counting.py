@@ -38,8 +38,9 @@ async def count_field_changes(admission: Admission, artifact: PlanArtifact) -> F
     found = FoundNodes(creates, peers, await _find_copied_peers(admission, artifact, far_ends))
 
     def find() -> FieldChanges:
+        schema = admission.destination.schema
         changes, old_values = artifact.content.changes, get_old_values(artifact)
-        return find_field_changes(changes, old_values, policy.require_approval, policy.reach, found)
+        return find_field_changes(changes, old_values, policy.require_approval, policy.reach, found, schema)
 
     return await asyncio.to_thread(find)
 

@@ -15,11 +15,11 @@ from consumers.writer.template_links import CopiedLink, TemplateLinks
 from ledger.core.errors import Finding, RefusalError, Remedy
 from ledger.core.schema import TEMPLATE_FIELD, DestinationSchema
 from ledger.infrahub.nodes import NodeLookup, NodeReader, ObservedObject, PeerPointer, get_pointers
-from ledger.lifecycle.field_effects import LinkChange, describe_value, mark_node
+from ledger.lifecycle.field_effects import LinkChange, describe_spellings, mark_node
 from ledger.lifecycle.scopes import KindUse
 from ledger.plan.describe import SecretFields, format_object, quote_name
-from ledger.plan.model import PartialUpdate, PlannedOperation, get_node_id
-from ledger.plan.values import same_value
+from ledger.plan.model import NODE_ID, PartialUpdate, PlannedOperation
+from ledger.plan.values import normal_form, same_value
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +88,7 @@ class RuleGuard:
     async def check(self, operation: PlannedOperation, peers: SentPeers) -> list[Finding]:
         """Return the reasons not to send an operation with these peers now."""
         if operation.action == "delete":
+            self._confirmed_peers.clear()  # The id of a deleted peer could be the name of another one.
             return []
         findings = []
         if self._is_reached(operation, peers):
@@ -100,7 +101,7 @@ class RuleGuard:
             write = await self._read_write(operation, peers)
             if findings := self._check_scope(write):  # The account may not be allowed to read the forbidden peers.
                 return findings
-            await self._confirm_peers(operation, _collect_added_peers(write))
+            await self._confirm_peers(operation, peers, _collect_added_peers(write))
         except _MissingNode as missing:
             return [report_missing(f"{missing.node.kind} {quote_name(missing.node.id)}", missing.node.id)]
         return [*self._check_own_fields(write), *self._check_peers(write), *self._check_copied_links(write)]
@@ -154,13 +155,13 @@ class RuleGuard:
     async def _read_copied_links(self, create: PlannedOperation, peers: SentPeers) -> list[CopiedLink]:
         if not self._may_copy_links(create):
             return []
-        await self._confirm_peers(create, peers[TEMPLATE_FIELD])
+        await self._confirm_peers(create, peers, peers[TEMPLATE_FIELD])
         [template] = peers[TEMPLATE_FIELD]
         return await self._template_links.read(create.kind, template.id, given=peers)
 
     async def _find_target(self, create: PlannedOperation, peers: SentPeers) -> str | None:
         key = build_upsert_key(create, peers, self._schema)
-        await self._confirm_peers(create, {peer for name in key or () for peer in peers.get(name, ())})
+        await self._confirm_peers(create, peers, {peer for name in key or () for peer in peers.get(name, ())})
         return await self.new_nodes.find_target(create, key)
 
     def _select_protected_values(self, operation: PlannedOperation) -> dict[str, Any]:
@@ -176,7 +177,8 @@ class RuleGuard:
     def _differs(self, node: ObservedObject, name: str, value: Any, links: Mapping[str, LinkChange]) -> bool:
         if name in links:
             return bool(links[name].peer_ids)
-        return not same_value(self._schema.kinds[node.kind].attributes[name], node.attributes[name], value)
+        attribute = self._schema.kinds[node.kind].attributes[name]
+        return not same_value(attribute, node.attributes[name], normal_form(attribute, value, kind=node.kind))
 
     async def _read_node(self, node: PeerPointer, names: Iterable[str]) -> ObservedObject:
         found = await self._lookup.read([(node.kind, node.id, list(names))])
@@ -184,21 +186,22 @@ class RuleGuard:
             raise _MissingNode(node)
         return found[node.id]
 
-    async def _confirm_peers(self, operation: PlannedOperation, peers: Set[PeerPointer]) -> None:
-        """Read those of some peers that the plan gives by id. The writer has found the others itself.
+    async def _confirm_peers(self, operation: PlannedOperation, sent: SentPeers, peers: Set[PeerPointer]) -> None:
+        """Read those of some peers that the plan gives by id or by placeholder. The writer has found the others itself.
 
         Infrahub also accepts the value of a kind's default filter, such as a name, in place of an id. It ignores the
         kind that the plan states.
         """
-        stated = set()
+        unconfirmed = set()
         for reference in operation.relationships or ():
-            for kind, identity in reference.typed_peers:
-                if node_id := get_node_id(identity):
-                    stated.add(PeerPointer(kind, node_id))
-        unconfirmed = sorted(stated.intersection(peers) - self._confirmed_peers)
-        for peer in unconfirmed:
-            await self._read_node(peer, ())
-            self._confirmed_peers.add(peer)
+            if any(NODE_ID in identity for identity in reference.peers):
+                unconfirmed.update(sent[reference.field] & peers if reference.field in sent else ())
+        unconfirmed -= self._confirmed_peers
+        found = await self._lookup.read((peer.kind, peer.id, ()) for peer in sorted(unconfirmed))
+        for peer in sorted(unconfirmed):
+            if peer.id not in found or found[peer.id].kind != peer.kind:
+                raise _MissingNode(peer)
+        self._confirmed_peers |= unconfirmed
 
     # Whether that is allowed
 
@@ -219,7 +222,7 @@ class RuleGuard:
             return
         node = PeerPointer(write.operation.kind, write.node_id)
         for name, value in write.values.items():
-            effects = {describe_value(node.id, name, value)}
+            effects = describe_spellings(node.id, self._schema.kinds[node.kind], name, value)
             if name in write.links:
                 effects |= write.links[name].describe(node.id)
             for rule in self._protections.get_field_rules(node.kind, name):

@@ -34,7 +34,7 @@ def find_protected_changes(context: PlanningContext, changes: Sequence[Change]) 
     if not get_field_rules(required):
         return {}
     reach = resolve_reach(required, context.schema)
-    return find_field_changes(changes, collect_old_values(changes), required, reach)
+    return find_field_changes(changes, collect_old_values(changes), required, reach, schema=context.schema)
 
 
 def _find_unanswered_targets(context: PlanningContext, changes: Sequence[Change]) -> set[TargetId]:

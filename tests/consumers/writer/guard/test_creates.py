@@ -72,9 +72,10 @@ async def test_false_rename_of_a_switch_does_not_make_its_ports_new(switches):
     assert switches.shut == ""
 
 
-async def test_name_that_poses_as_the_id_of_a_parent_is_not_sent(switches):
-    identity = {"name": "a", "switch": {"peer_kind": "LabSwitch", "identity": {"id": "sw1"}}}
-    port = create("LabPort", identity, {"name": "a", "enabled": False}, one("switch", "LabSwitch", id="sw1"))
+@pytest.mark.parametrize("given", ["sw1", "#0"], ids=["name", "placeholder"])
+async def test_name_that_poses_as_the_id_of_a_parent_is_not_sent(switches, given):
+    identity = {"name": "a", "switch": {"peer_kind": "LabSwitch", "identity": {"id": given}}}
+    port = create("LabPort", identity, {"name": "a", "enabled": False}, one("switch", "LabSwitch", id=given))
     outcome = await switches.pipeline.apply(switches.save([port]))
     assert outcome.state == "refused"
     assert switches.pipeline.mutations() == []
@@ -112,7 +113,7 @@ async def test_outcome_of_an_earlier_release_keeps_its_count(switches):
 
 
 async def test_create_whose_answer_is_lost_is_repeated_and_counts_as_created(switches):
-    switches.pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.TEXT_500, apply=True))
+    switches.pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.TEXT_500, write=True))
     plan = switches.save([create_port("new", enabled=False)])
     outcome = await switches.pipeline.apply(plan, policy=Policy(on_unknown="converge"))
     assert (outcome.state, outcome.run.created) == ("applied", 1)
@@ -131,6 +132,20 @@ async def test_new_port_is_read_once_and_other_kinds_not_at_all(switches):
     await count_requests(ApprovalRules(deletes=True), 0)
     unguarded = await count_requests(ApprovalRules(deletes=True), 1)
     assert await count_requests(allow(0, "LabPort.enabled"), 2) == unguarded + 1
+
+
+async def test_null_gets_no_allowance_if_the_default_value_was_rejected(switches):
+    pipeline = switches.pipeline
+    pipeline.require_approval = allow(5, "LabPort.enabled")
+    pipeline.sandbox.store.update(switches.ids["a"], {"enabled": False}, branch=pipeline.branch)
+
+    def save_enabled(value):
+        port = switches.update_port("a", "a").model_copy(update={"payload": {"name": "a", "enabled": value}})
+        return switches.save([port], {"a": {"enabled": (False, value)}})
+
+    rejected = await pipeline.request_approval(save_enabled(True))
+    await pipeline.decide("plan.rejected", rejected.run_id)
+    assert (await pipeline.apply(save_enabled(None))).state == "waiting"
 
 
 async def test_component_of_a_template_is_new(switches):

@@ -67,6 +67,7 @@ async def test_false_ids_of_the_new_members_gain_nothing(switches):
     assert switches.bundled == "ab"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("stated", "state"), [("b", "proposed"), ("ab", "refused")])
 async def test_proposal_is_held_to_what_the_default_branch_has_counted(on_main, stated, state):
     switches = on_main
