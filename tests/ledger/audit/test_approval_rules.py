@@ -24,7 +24,10 @@ def hosts(names: str, **fields: Any) -> Inventory:
 
 async def apply_unchecked(lab: Lab, source: str, inventory: Inventory) -> int:
     """Apply a plan without holds through a writer that admits everything. Return the position of its start."""
-    with mock.patch("consumers.writer.run.check_approval", return_value=None):
+    with (
+        mock.patch("consumers.writer.run.check_approval", return_value=None),
+        mock.patch("consumers.writer.guard.check.RuleGuard.check", return_value=[]),
+    ):
         assert await lab.apply(await lab.plan(source, inventory)) is ExitCode.DONE
     return max(event.position for event in lab.pipeline.log if event.kind == "run.started")
 

@@ -36,6 +36,12 @@ def save_create_before_rename(switches, *, enabled=False, **options):
     return switches.save(operations, {"a": {"name": ("a", "old")}}, **options)
 
 
+async def read_counts(switches, outcome):
+    async with switches.pipeline.open_ledger() as ledger:
+        run = await ledger.runs.get(switches.pipeline.binding_id, outcome.run_id)
+    return run.created, run.updated
+
+
 def copy_port_to_new_switch(switches):
     """Give sw2 the port x as soon as it exists, as its template would."""
 
@@ -93,9 +99,7 @@ async def test_only_an_approval_lifts_the_guard(switches, cause, shut):
 async def test_create_that_lands_without_changing_a_protected_value_counts_as_an_update(switches):
     outcome = await switches.pipeline.apply(save_create_before_rename(switches, enabled=True))
     assert outcome.state == "applied"
-    async with switches.pipeline.open_ledger() as ledger:
-        run = await ledger.runs.get(switches.pipeline.binding_id, outcome.run_id)
-    assert (run.created, run.updated) == (0, 2)
+    assert await read_counts(switches, outcome) == (0, 2)
 
 
 async def test_outcome_of_an_earlier_release_keeps_its_count(switches):
@@ -106,17 +110,16 @@ async def test_outcome_of_an_earlier_release_keeps_its_count(switches):
 
     with mock.patch.object(ApplyLoop, "_call_destination", omit_existed):
         outcome = await switches.pipeline.apply(save_create_before_rename(switches, enabled=True))
-    async with switches.pipeline.open_ledger() as ledger:
-        run = await ledger.runs.get(switches.pipeline.binding_id, outcome.run_id)
     assert switches.pipeline.events("operation.applied")[0]["adopted"]
-    assert (run.created, run.updated) == (1, 1)
+    assert await read_counts(switches, outcome) == (1, 1)
 
 
 async def test_create_whose_answer_is_lost_is_repeated_and_counts_as_created(switches):
     switches.pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.TEXT_500, write=True))
     plan = switches.save([create_port("new", enabled=False)])
     outcome = await switches.pipeline.apply(plan, policy=Policy(on_unknown="converge"))
-    assert (outcome.state, outcome.run.created) == ("applied", 1)
+    assert outcome.state == "applied"
+    assert await read_counts(switches, outcome) == (1, 0)
 
 
 async def test_new_port_is_read_once_and_other_kinds_not_at_all(switches):
