@@ -4,7 +4,7 @@ A create is sent as an upsert, so it *lands* on any node that has its key at tha
 key was free, or if the node is a *copy*: a component that Infrahub has made from the template of a new parent.
 """
 
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence, Set
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from datetime import datetime
 from typing import Any
 
@@ -15,7 +15,6 @@ from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.mutations import needs_client_id
 from ledger.infrahub.nodes import NodeLookup, NodeReader, PeerPointer
 from ledger.infrahub.responses import ResponseCause
-from ledger.plan.canonical import Identity, canonical_operation_id
 from ledger.plan.describe import is_reference
 from ledger.plan.model import NODE_ID, PlannedOperation
 
@@ -40,7 +39,7 @@ class NewNodes:
         self._making: set[str] = set()  # The operation ids of the creates whose node is new.
         self._landed: dict[str, str] = {}  # The node that existed, by the operation id of a create.
         self._copy_parents: set[str] = set()  # The new nodes that may have copies, since the last start.
-        self._earlier_copy_parents: dict[str, PeerPointer] = {}  # Those from before it, by operation id.
+        self._earlier_copy_parents: dict[str, PeerPointer] = {}  # Those from before it, by node id.
         self._named: set[str] = set()  # The nodes that the writes since the last start may have moved.
 
     def __contains__(self, node_id: str) -> bool:
@@ -59,7 +58,7 @@ class NewNodes:
                 continue
             self._node_ids.add(node_id)
             if has_template(operation):
-                self._earlier_copy_parents[operation_id] = PeerPointer(operation.kind, node_id)
+                self._earlier_copy_parents[node_id] = PeerPointer(operation.kind, node_id)
 
     def add_sent(self, operation: PlannedOperation, peers: SentPeers) -> None:
         """Remember the nodes that a write names. The write could move them to a new parent, so they are no copies."""
@@ -109,16 +108,13 @@ class NewNodes:
         return node_id
 
     async def _is_copy(self, create: PlannedOperation, key: Mapping[str, Any], node_id: str) -> bool:
-        parent_ids = {parent[NODE_ID] for _, parent in _iter_ancestors(key)}
+        parent_ids = {part["identity"][NODE_ID] for part in key.values() if is_reference(part)}
         if not parent_ids.isdisjoint(self._copy_parents):
             return node_id not in self._named
 
         # While this run was stopped, another one may have moved an old node to the new parent.
-        for kind, identity in _iter_ancestors(create.identity):
-            parent = self._earlier_copy_parents.get(canonical_operation_id("create", kind, identity))
-            if parent is not None:
-                return await self._was_made_since(PeerPointer(create.kind, node_id), parent)
-        return False
+        parents = [self._earlier_copy_parents[item] for item in parent_ids & self._earlier_copy_parents.keys()]
+        return bool(parents) and await self._was_made_since(PeerPointer(create.kind, node_id), parents[0])
 
     async def _was_made_since(self, node: PeerPointer, parent: PeerPointer) -> bool:
         try:
@@ -149,9 +145,3 @@ def build_upsert_key(create: PlannedOperation, peers: SentPeers, schema: Destina
         references = [{"peer_kind": peer.kind, "identity": {NODE_ID: peer.id}} for peer in peers[name]]
         key[name] = references[0] if len(references) == 1 else references
     return key
-
-
-def _iter_ancestors(identity: Mapping[str, Any]) -> Iterator[tuple[str, Identity]]:
-    for part in filter(is_reference, identity.values()):
-        yield part["peer_kind"], part["identity"]
-        yield from _iter_ancestors(part["identity"])

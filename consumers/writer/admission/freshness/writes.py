@@ -214,9 +214,10 @@ class WriteCheck:
                 self._existing_nodes[operation.operation_id] = node_id
 
     def _check_existence(self, writes: Sequence[_Write], nodes: Mapping[str, ObservedObject]) -> Iterator[Finding]:
-        for operation, _, node_id in writes:
+        for write in writes:
+            operation, node_id = write.operation, write.node_id
             must_exist = operation.action == "update" or self._was_seen(operation)
-            if must_exist and node_id not in nodes:
+            if must_exist and not _has_node(write, nodes):
                 yield report_missing(self._format(operation), node_id)
             if operation.action == "create" and node_id in nodes:
                 cannot_be_upserted = self._schema.kinds[operation.kind].keyed_by_constraint_alone
@@ -232,7 +233,7 @@ class WriteCheck:
     ) -> list[Finding]:
         suspects: list[_SuspectField] = []
         for write in writes:
-            if write.node_id is not None and write.node_id in nodes:
+            if write.node_id is not None and _has_node(write, nodes):
                 suspects += self._find_suspects(lookup, write, nodes[write.node_id])
 
         accepted_peers = []
@@ -372,6 +373,12 @@ class WriteCheck:
 
     def _format(self, operation: PlannedOperation) -> str:
         return format_object(operation.kind, operation.identity, secrets=self._secrets)
+
+
+def _has_node(write: _Write, nodes: Mapping[str, ObservedObject]) -> bool:
+    """Return whether a write's node exists. Another write may have found the same id under its true kind."""
+    node = nodes.get(write.node_id or "")
+    return node is not None and node.kind == write.operation.kind
 
 
 def _needs_check(operation: PlannedOperation, skip_creates_of: Container[str]) -> bool:

@@ -7,6 +7,7 @@ import pytest
 
 from consumers.writer.apply import ApplyLoop
 from consumers.writer.settings import WriterHooks
+from ledger.core.exit_codes import ExitCode
 from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.commit import Policy
 from ledger.infrahub.reader import InfrahubReader
@@ -17,6 +18,7 @@ from tests.support.harness.switches import (
     allow,
     create_from_template,
     create_port,
+    list_members,
     name_port,
     switches,
     switches_sandbox,
@@ -149,6 +151,14 @@ async def test_null_gets_no_allowance_if_the_default_value_was_rejected(switches
     rejected = await pipeline.request_approval(save_enabled(True))
     await pipeline.decide("plan.rejected", rejected.run_id)
     assert (await pipeline.apply(save_enabled(None))).state == "waiting"
+
+
+async def test_update_that_gives_a_written_node_another_kind_is_stale(switches):
+    switch = create("LabSwitch", {"name": "sw1"}, {"name": "sw1"})
+    disguised = update("LabLag", {"name": "x"}, {"name": "x"}, list_members(""), destination_id=switches.ids["sw1"])
+    plan = switches.save([switch, disguised], {"sw1": {"members": ([], [])}})
+    switches.pipeline.require_approval = allow(0, "LabSwitch.note")
+    assert (await switches.pipeline.apply(plan)).exit_code is ExitCode.STALE
 
 
 async def test_component_of_a_template_is_new(switches):
