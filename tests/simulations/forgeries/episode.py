@@ -5,7 +5,7 @@ To add a step, write a method of ``Episode`` that commits a plan or decides on o
 
 import asyncio
 import traceback
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -133,6 +133,7 @@ class Episode:
         self._session = session
         self._plans: dict[str, Forgery] = {}
         self._runs: dict[str, Run] = {}
+        self._created: dict[str, list[str]] = defaultdict(list)  # The ids of each run's new nodes.
         self._approved: set[str] = set()
         self._admitted: set[str] = set()
 
@@ -294,7 +295,8 @@ class Episode:
             except Exception as error:  # noqa: BLE001 - It is reported with its plan, like any other fault.
                 faults.append(f"the writer raises {type(error).__name__}")
                 self.result.story.append(traceback.format_exc(limit=-3))
-        difference = Difference(before, self._nodes)
+        difference = Difference(before, self._nodes, own_ids=self._created[run_id])
+        self._created[run_id] += difference.created
         run = await session.ledger.runs.get(session.binding_id, run_id)
         assert run is not None
 

@@ -1,6 +1,6 @@
 """What each rule allows to happen to the nodes. Nothing here sees a plan, or shares code with the product's rules."""
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from itertools import combinations
@@ -52,9 +52,12 @@ class FieldChange(NamedTuple):
 
 
 class Difference:
-    """What has happened to the nodes between two moments."""
+    """What has happened to the nodes between two moments.
 
-    def __init__(self, before: Nodes, after: Nodes) -> None:
+    ``own_ids`` are the nodes that a resumed run had created earlier. They are still new, so their fields are left out.
+    """
+
+    def __init__(self, before: Nodes, after: Nodes, own_ids: Container[str] = ()) -> None:
         self.before = before
         self.after = after
         self.created = [node_id for node_id in after if node_id not in before]
@@ -62,7 +65,7 @@ class Difference:
         self.fields: list[FieldChange] = []
         for node_id, old in before.items():
             new = after.get(node_id, old)
-            if new != old:
+            if new != old and node_id not in own_ids:
                 names = [name for name in old if new[name] != old[name]]
                 self.fields += [FieldChange(node_id, name, old[name], new[name]) for name in names]
 
