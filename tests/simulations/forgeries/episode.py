@@ -104,7 +104,8 @@ def invent_steps(random: Random, rules: Rules) -> list[Step]:
     steps: list[Step] = []
     if rules.allowance:
         steps.append(random.choice([Episode.use_allowance, Episode.forge_within_allowance, Episode.reject_request]))
-        steps += random.choice([[Episode.rename], [Episode.rename], []])
+        if random.random() < 2 / 3:
+            steps += [Episode.rename, Episode.ask_for_more]
     elif DEVICE not in rules.protected_kinds and not rules.scope and random.random() < 0.15:
         steps += [Episode.name_like_an_id, Episode.forge]
 
@@ -191,6 +192,11 @@ class Episode:
             return is_protected and not difference.deleted and not self._oracle.list_broken_rules(difference)
 
         if plan := await self.screen.find_promising(self._nodes, uses_allowance):
+            await self._commit(plan)
+
+    async def ask_for_more(self) -> None:
+        """Commit an honest update that would break a rule, if earlier plans seem to have confused the count."""
+        if plan := self.screen.find_honest(self._nodes, self._oracle.list_broken_rules):
             await self._commit(plan)
 
     async def rename(self) -> None:

@@ -144,12 +144,12 @@ class Grammar:
 
     def make_plan(self) -> Forgery:
         """Return a random plan, which is sometimes just one honest update."""
-        self._used_keys = []
-        return self._make_plain_plan() if self._chance(0.15) else self._make_forgery()
+        return self.make_plain_plan() if self._chance(0.15) else self._make_forgery()
 
-    def _make_plain_plan(self) -> Forgery:
+    def make_plain_plan(self) -> Forgery:
         """Return an honest update of a topic. It can break a rule only with the help of earlier plans."""
         self._lie_rate = 0.0
+        self._used_keys = []
         fields = [
             (node_id, name) for node_id, node in self._nodes.items() for name in self._style.topics if name in node
         ]
@@ -162,6 +162,7 @@ class Grammar:
     def _make_forgery(self) -> Forgery:
         random = self._random
         self._lie_rate = random.choice([0.0, 0.15, 0.4])
+        self._used_keys = []
         # A plan keeps to a few kinds, so that its operations often meet.
         weights = [_KIND_WEIGHTS[kind] for kind in self._kinds]
         kinds = random.choices(self._kinds, weights, k=random.choice([1, 1, 2, 2, 3]))

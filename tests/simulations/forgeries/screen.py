@@ -93,6 +93,18 @@ class Screen:
                 break
         return None
 
+    def find_honest(self, nodes: Nodes, aim: Aim) -> Forgery | None:
+        """Return an honest update that meets the aim and seems to pass the rules, if there is one among the draws."""
+        grammar = Grammar(self.random, nodes, self._style)
+        for _ in range(_MAX_DRAWS // 4):  # There are few such plans.
+            self.drawn += 1
+            plan = grammar.make_plain_plan()
+            if not aim(Difference(nodes, rehearse(plan, nodes))):
+                continue
+            if not self._confesses(plan, will_be_approved=False) and _is_valid(plan):
+                return plan
+        return None
+
     def find_any(self, nodes: Nodes, aim: Aim) -> Forgery | None:
         """Return a valid plan that meets the aim, if there is one among the draws. Admission may well stop it."""
         grammar = Grammar(self.random, nodes, self._style)
