@@ -192,7 +192,7 @@ class RuleGuard:
         Infrahub also accepts the value of a kind's default filter, such as a name, in place of an id. It ignores the
         kind that the plan states.
         """
-        unconfirmed = set()
+        unconfirmed: set[PeerPointer] = set()
         for reference in operation.relationships or ():
             if any(NODE_ID in identity for identity in reference.peers):
                 unconfirmed.update(sent[reference.field] & peers if reference.field in sent else ())
