@@ -46,7 +46,7 @@ from tests.simulations.fuzz.steps import (
     select_site,
 )
 from tests.simulations.fuzz.trial import Trial
-from tests.simulations.guarded_fields import guard_every_field
+from tests.support.guarded_fields import guard_every_field
 
 
 @dataclass

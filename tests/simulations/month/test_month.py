@@ -25,7 +25,6 @@ from ledger import load_settings
 from ledger.app.context import Context
 from ledger.app.reports.audit import rebuild_projections, verify
 from ledger.app.tokens import Role, create_token
-from tests.simulations.guarded_fields import guard_every_field
 from tests.simulations.month.audit import WriteRecord, require_same_history_in_export
 from tests.simulations.month.delivery import Delivery, build_schedules
 from tests.simulations.month.history import History
@@ -35,6 +34,7 @@ from tests.simulations.month.proposals import MonthWithProposals
 from tests.simulations.month.servers import run_servers
 from tests.simulations.month.simulation import Clock, Month
 from tests.simulations.month.stories import STORIES, run_epilogue
+from tests.support.guarded_fields import guard_every_field
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.seeds import list_seeds
