@@ -33,7 +33,7 @@ class Usage:
 
     Attributes:
         counted: The marks that the runs of the last hour have listed, by rule.
-        rejected: The effects of the updates that an approver has rejected for other sources.
+        rejected: The effects of the updates that an approver has rejected, for any source.
     """
 
     counted: Mapping[str, Sequence[str]] = field(default_factory=dict)
@@ -70,7 +70,7 @@ def _match_rejected(rule: str, changes: Sequence[ProtectedChange], rejected: Set
     repeats = [change for change in changes if not rejected.isdisjoint(change.effects)]
     if not repeats:
         return {}
-    return _hold(rule, repeats, ", although an approver has rejected that for another source")
+    return _hold(rule, repeats, ", although an approver has rejected that")
 
 
 def _match_allowance(

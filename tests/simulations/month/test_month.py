@@ -34,6 +34,7 @@ from tests.simulations.month.proposals import MonthWithProposals
 from tests.simulations.month.servers import run_servers
 from tests.simulations.month.simulation import Clock, Month
 from tests.simulations.month.stories import STORIES, run_epilogue
+from tests.support.guarded_fields import guard_every_field
 from tests.support.harness.cli import CommandLine, accept_test_cluster
 from tests.support.ledgers.clock import LedgerClock
 from tests.support.seeds import list_seeds
@@ -77,8 +78,9 @@ async def test_month_harms_no_object_and_ends_equal_to_the_model(
                 )
                 keep_sessions([private_dsns["admin"]])  # Every run has a new writer.
                 try:
-                    await month.run(STORIES)
-                    await run_epilogue(month)
+                    with guard_every_field(month.counts):
+                        await month.run(STORIES)
+                        await run_epilogue(month)
                 finally:
                     close_sessions([private_dsns["admin"]])
                     # pytest shows this if the test fails.
