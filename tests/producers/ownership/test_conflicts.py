@@ -291,3 +291,13 @@ async def test_review_counts_dropped_rows_when_deletes_are_off(lab: Lab) -> None
     assert "no longer mapped" not in render_text(first.run_dir)
     run = await lab.plan("a", {"Host": {"g": {}, "h": {}}}, config=config)
     assert "Left alone (1): no longer mapped by this source\n  1 LabHost" in render_text(run.run_dir)
+
+
+async def test_late_release_does_not_hand_a_field_to_a_source_that_has_disputed_it_meanwhile(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"h": {"note": "first"}}})
+    release = await lab.plan("a", {"Host": {"h": {}}})
+    await lab.sync("b", {"Host": {"h": {"note": "never written"}}})
+
+    assert await lab.apply(release) is ExitCode.DONE
+
+    assert "note" not in (await lab.get_state("h")).owners
