@@ -4,9 +4,7 @@
 destination and calls that comparison. It raises an error if a run writes during the comparison, because the run's
 writes would look like manual edits.
 
-Two kinds of write can still look like manual edits. One is a write of an interrupted run that has not been resumed. The
-other is the delete of an exempt cable while a change to its port waits, if a person then rejects only part of that
-request.
+The writes of an interrupted run can still look like manual edits, until that run is resumed.
 """
 
 from contextlib import suppress

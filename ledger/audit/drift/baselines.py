@@ -147,6 +147,25 @@ def _list_unstated_peers(owned: ObjectOwnership) -> list[str]:
     return sorted(peer_ids)
 
 
+async def forget_deleted_peers(ledger: Ledger, binding_id: int, objects: Mapping[str, KnownObject]) -> None:
+    """Drop the links to the objects that runs have deleted.
+
+    A delete ends the links that are on record, but a plan that was made before it can claim one of them afterwards.
+    """
+    unknown_ids = set()
+    for item in objects.values():
+        unknown_ids.update(peer_id for peer_id in item.baseline.list_peers() if peer_id not in objects)
+    deleted_ids = set()
+    for node_ids in batched(sorted(unknown_ids), BATCH_SIZE, strict=False):
+        nodes = await ledger.history.list_nodes([binding_id], node_ids)
+        deleted_ids.update(node.key for node in nodes if node.is_deleted)
+    if not deleted_ids:
+        return
+    for item in objects.values():
+        if not deleted_ids.isdisjoint(item.baseline.list_peers()):
+            item.baseline.unlink(deleted_ids)
+
+
 async def forget_deleted_orphans(
     objects: dict[str, KnownObject], lookup: NodeLookup, schema: DestinationSchema
 ) -> None:

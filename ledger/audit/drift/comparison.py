@@ -12,6 +12,7 @@ from ledger.audit.drift.baselines import (
     Label,
     add_edits_found_by_passes,
     forget_deleted_orphans,
+    forget_deleted_peers,
     read_objects,
 )
 from ledger.audit.drift.kept_edits import KeptEdits, read_kept_edits
@@ -60,6 +61,7 @@ async def compare_with_baselines(
     # Read all kinds even if only one is compared, because a link can have its baseline on either end.
     objects = await read_objects(ledger, row.id, schema)
     await add_edits_found_by_passes(ledger, row.id, objects, schema)
+    await forget_deleted_peers(ledger, row.id, objects)
     lookup = NodeLookup(reader, schema)
     await forget_deleted_orphans(objects, lookup, schema)
     unclaimed = UnclaimedWrites(await ledger.ownership.find_runs_without_claims(row.id), lookup)

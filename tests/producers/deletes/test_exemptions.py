@@ -14,9 +14,11 @@ from ledger.app.sync.schedules import declare_sync
 from ledger.app.tokens import Role, create_token
 from ledger.database.errors import DecisionForbiddenError
 from ledger.events.commit import Policy
+from ledger.plan import read_saved_plan
 from tests.support.harness.cli import CommandLine
 from tests.support.harness.network import CABLE, PRUNE, Network, cli, get_request
 from tests.support.ledgers.clock import LedgerClock
+from tests.support.plans.planning import mapped
 
 __all__ = ["cli"]
 pytestmark = pytest.mark.slow
@@ -94,6 +96,44 @@ async def test_cable_and_address_that_are_dropped_later_share_the_fate_of_their_
     for options in (PRUNE, PlanOptions(), PlanOptions(prune=True, only=("LabCable", "LabAddress"))):
         await net.sync(options)
         assert is_whole(net)
+
+
+async def give_role_to_cabled_port(net: Network) -> None:
+    """Link sw3:1 to the tag ``new``. If that tag is deleted, the port's update waits with the delete."""
+    net.port_links.append(mapped("role", reference="LabTag"))
+    net.rows["sw3:1"]["role"] = "new"
+    await net.sync()
+
+
+async def test_port_does_not_claim_the_cable_that_is_deleted_while_its_update_is_held(net: Network) -> None:
+    await give_role_to_cabled_port(net)
+    cable_id = net.find(OLD)
+    net.delete("new", "c3", hold=False)
+
+    request = await net.sync()
+    await approve(net, request)
+
+    assert request.plan.held is not None
+    claims = [change.claim for change in read_saved_plan(request.plan.held.run_dir).claims if change.claim]
+    assert [claim.identity for claim in claims] == [{"name": "sw3:1"}]
+    assert cable_id not in claims[0].list_peers()
+    assert await net.list_drift() == []
+
+
+async def test_deleted_cable_is_no_drift_although_the_rest_of_an_older_request_claims_it(net: Network) -> None:
+    await give_role_to_cabled_port(net)
+    net.delete("new", "spare", hold=False)
+    request = await net.sync()
+    net.delete("c3", hold=False)
+    await net.sync()
+    token = await create_approver(net, request)
+
+    rejected = await net.app.reject(get_request(request), reason="It stays.", only=["spare"], token=token)
+    await net.app.approve(rejected.remainder, reason="Checked.", token=token)
+    await net.app.wait(rejected.remainder)
+
+    assert net.read().keys().isdisjoint(["new", OLD])
+    assert await net.list_drift() == []
 
 
 async def test_invalid_rows_do_not_free_the_cable_of_a_waiting_switch(net: Network) -> None:
