@@ -1,10 +1,12 @@
 """What ``on_drift`` and ``create_only`` do about the values that people have set in Infrahub."""
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
 
 from ledger.core.exit_codes import ExitCode
+from ledger.events.bodies.policy import Precedence
 from ledger.plan.coverage import CoverageLine
 from producers.planner.result import Plan
 from tests.support.harness.lab import Inventory, Lab, is_settled
@@ -182,3 +184,48 @@ async def test_campus_keeps_a_host_of_another_source_while_the_takeover_of_that_
     assert run.held is not None
     assert await lab.apply(run) is ExitCode.DONE
     assert lab.get_peers("h", "place") == {"north"}
+
+
+async def test_takeover_of_a_disputed_link_waits_with_the_list_that_writes_it(lab: Lab) -> None:
+    await lab.sync("a", {"Campus": {"north": {}, "south": {}}, "Host": {"h": {"place": "north"}}})
+    rows: Inventory = {"Campus": {"north": {"hosts": []}, "south": {"id": 1, "hosts": ["h"]}}, "Host": {"h": {}}}
+    config = {"track_renames": True}
+    await lab.sync("b", rows, config=config)
+    lab.edit("south", name="typed")
+    lab.pipeline.precedence = Precedence(sources=["b"])
+    ownership = replace(await lab.read_ownership(), precedence=lab.pipeline.precedence)
+    rows["Host"]["unrelated"] = {}
+
+    run = await lab.plan("b", rows, config=config, ownership=ownership)
+
+    assert list_holds(run) == ["manual_edit"]
+    assert await lab.apply(run) is ExitCode.DONE
+    assert lab.find("unrelated")
+    assert lab.get_peers("h", "place") == {"north"}
+    assert (await lab.get_state("h")).owners["place"] == "a"
+
+
+@pytest.mark.parametrize("end", ["tags", "hosts"])
+async def test_source_neither_restores_nor_hides_the_removed_tag_of_another_source(lab: Lab, end: str) -> None:
+    tagged = hosts(tags=["red"]) if end == "tags" else hosts() | {"Tag": {"red": {"hosts": ["h"]}}}
+    await lab.sync("a", tagged)
+    await lab.sync("b", hosts(note="old", tags=["blue"]))
+    lab.edit("h", tags=[lab.find("blue").id])
+    edits = await lab.list_drift()
+
+    run = await lab.sync("b", hosts(note="new", tags=[]))
+
+    assert list_holds(run) == []
+    assert lab.find("h").values["note"] == "new"
+    assert lab.get_peers("h", "tags") == set()
+    assert edits != []
+    assert await lab.list_drift() == edits
+
+
+async def test_write_of_a_list_does_not_hide_that_a_person_removed_the_host_of_another_source(lab: Lab) -> None:
+    await lab.sync("a", {"Campus": {"north": {"hosts": ["h"]}}, "Host": {"h": {}}})
+    lab.edit("h", place=None)
+
+    await lab.sync("b", {"Campus": {"north": {"hosts": ["other"]}}, "Host": {"other": {}}})
+
+    assert ("h", "place") in await lab.list_drift()

@@ -573,14 +573,6 @@ class History:
             return value is not None and self.sheet.has_said(node, field, value)
         return self._has_said_of(source, self._list_objects(node), node, field, value)
 
-    def is_said_of_predecessor(self, node: Node, field: str, value: Any) -> bool:
-        """Return whether a source gave a value to the node's former object, and has had no pass without that one."""
-        for source in SOURCES:
-            still_exported = self._predecessors[node.id] & self._exported[source]
-            if self._has_said_of(source, still_exported, node, field, value):
-                return True
-        return False
-
     def _has_said_of(self, source: str, objects: Set[Identity], node: Node, field: str, value: Any) -> bool:
         values = self._names[node.peer_ids[field]] | {value} if field in node.peer_ids else {value}
         return any(values & self._said[source, identity, field] for identity in objects)

@@ -13,7 +13,7 @@ from itertools import combinations
 from typing import Any
 
 from tests.simulations.month.history import MIN_MASS_LOSS, Difference, Handover, History, Outcome, Reversal, Writes
-from tests.simulations.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, PORT, SHEET_FIELDS, SOURCES, TAGS
+from tests.simulations.month.model import ALL_ATTRIBUTES, ASSET_TAG, ASSETS, PORT, SHEET_FIELDS
 from tests.simulations.month.nodes import Node, Nodes, find_pinned, list_entries
 
 Violations = Iterator[str]
@@ -36,18 +36,14 @@ def a_node_stays_with_its_object(history: History, writes: Writes) -> Violations
 def a_node_gets_only_the_data_of_its_object(history: History, writes: Writes) -> Violations:
     """Each written value, and each parent, comes from a row of the node's own object.
 
-    That is the writer's row, except for a peer that it puts back into a list which it shares with another source. A
-    swap of names that Infrahub interrupts leaves the temporary name, which is the object's new one with its node id.
-    For the sheet, ``sheet`` says which rows describe a node. No source writes a blank, which is never a row's value.
+    That is the writer's row. A swap of names that Infrahub interrupts leaves the temporary name, which is the object's
+    new one with its node id. For the sheet, ``sheet`` says which rows describe a node. No source writes a blank, which
+    is never a row's value.
     """
     for node, field, value in writes.list_values():
         if field == "name" and writes.had_fault:
             value = value.removesuffix(f"-{node.id[-8:]}")
-        is_put_back = field in TAGS and node.id in writes.before and history.is_edited(writes.before[node.id], field)
-        if is_put_back and history.is_said_of_predecessor(node, field, value):
-            continue  # That source has yet to see the replacement, so its claim stands.
-        sources = SOURCES if is_put_back else [writes.source]
-        if value is not None and not any(history.has_said(source, node, field, value) for source in sources):
+        if value is not None and not history.has_said(writes.source, node, field, value):
             yield f"{node} got the {field} {value}, which {writes.source} has never given that object."
     for node in writes.list_placed():
         parent = writes.after[node.parent_id or ""]
