@@ -3,11 +3,13 @@
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.bodies.policy import ApprovalRules, Precedence
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan import read_saved_plan
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
@@ -301,3 +303,17 @@ async def test_late_release_does_not_hand_a_field_to_a_source_that_has_disputed_
     assert await lab.apply(release) is ExitCode.DONE
 
     assert "note" not in (await lab.get_state("h")).owners
+
+
+async def test_waiting_release_that_lists_no_vacated_fields_is_not_asked_again(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {f"h{number}": {} for number in range(6)}})
+    cut_off: Inventory = {"Host": {"h0": {}}}
+    with mock.patch.object(ObjectOwnership, "list_vacated", return_value=[]):  # As in an older plan.
+        request = await lab.plan("a", cut_off)
+    assert await lab.apply(request) is ExitCode.APPROVAL_MISSING
+    async with lab.pipeline.open_ledger() as ledger:
+        waiting_claims = await read_waiting_claims(ledger, lab.pipeline.binding_id, "a")
+
+    repeated = await lab.plan("a", cut_off, waiting_claims=waiting_claims)
+
+    assert repeated.duplicate_of == request.run_id

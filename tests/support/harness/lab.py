@@ -90,7 +90,9 @@ class Lab:
             keys = entries.get(name, {})
             mapping.append(entry(f"Lab{name}", name, identifiers.get(name, ["name"]), *fields, **keys))
         loaded = write_config(self.pipeline.folder, rows, mapping, name=source, **(config or {}))
-        return await self.pipeline.plan_loaded(loaded, **{"ownership": await self.read_ownership(), **options})
+        if "ownership" not in options:
+            options["ownership"] = await self.read_ownership()
+        return await self.pipeline.plan_loaded(loaded, **options)
 
     async def apply(self, run: Plan) -> ExitCode:
         return (await self.pipeline.apply(run, ledger_position=len(self.pipeline.log))).exit_code
