@@ -375,9 +375,9 @@ class CampusHistory(FolderHistory):
                     before[key].fields["name"] = plain_name
         super()._check_changes(before, after, replaced, approved_names)
 
-    def _check_arrival(self, objects: Mapping[Key, Stored], *, held_kinds: Set[str]) -> None:
+    def _check_arrival(self, objects: Mapping[Key, Stored], status: Any, *, held_kinds: Set[str]) -> None:
         if not self._is_site_undecided():  # Whatever refers to the new name waits for it.
-            super()._check_arrival(objects, held_kinds=held_kinds)
+            super()._check_arrival(objects, status, held_kinds=held_kinds)
 
     def _check_reasons_for_staying(self, status: Any, objects: Mapping[Key, Stored]) -> None:
         if not self.has_rejection:  # The record of kept objects has no cables and VLANs.

@@ -379,7 +379,7 @@ class FolderHistory:
         self._write_sheets()
         before = self._read()
         if self._has_hidden_rename(before):
-            pytest.skip("A known limit: a rename is not recognised while a filter excludes the row.")
+            pytest.skip("docs/reference/limits.md: a rename is not recognised while a filter excludes the row.")
         self._note_rows(before)
         facts = replace(self._build_facts(before), has_older_request=bool(await self._list_waiting()))
         with record_verdicts() as plans:
@@ -394,10 +394,10 @@ class FolderHistory:
         after = self._read()
         self._check_changes(before, after)
         assert self._list_renamed(before) == self._list_renamed(after), "A switch was renamed without approval."
-        self._check_arrival(after, held_kinds=await self._list_kinds_with_mass_loss())
+        (status,) = await list_syncs(self.context)
+        self._check_arrival(after, status, held_kinds=await self._list_kinds_with_mass_loss())
         self._check_kept_objects_stay(before, after)
         await self._check_verdicts(facts, plans, before)
-        (status,) = await list_syncs(self.context)
         print("  status:", status.state, status.kept_by_run, *status.warnings)
         await self._check_doubtful_sites(before, after, facts)
         if self.options is PRUNE and status.state == "in_sync":
@@ -740,7 +740,7 @@ class FolderHistory:
                         kinds.add(_KEY_KINDS[hold.kind])
         return kinds
 
-    def _check_arrival(self, objects: Mapping[Key, Stored], *, held_kinds: Set[str]) -> None:
+    def _check_arrival(self, objects: Mapping[Key, Stored], status: SyncStatus, *, held_kinds: Set[str]) -> None:
         renamed = self._list_renamed(objects)
         undecided_sites = self._find_doubtful_sites(objects) | self.rejected_sites
         for switch in self.switches:
@@ -751,9 +751,9 @@ class FolderHistory:
             held = {key for key in switch.build_objects().keys() - objects.keys() if key.kind in held_kinds}
             if any(key.kind in ("rack", "device") for key in held):  # The rest of the switch depends on these.
                 continue
-            # A known limit: the ports of a rejected switch stay rejected, even if a later request creates the switch.
+            # The ports of a rejected switch stay rejected after a later request has created it. The status must say so.
             rejected = {Key("port", port, switch.number) for name, port in self.rejected_ports if name == switch.name}
-            withheld = held | (rejected - objects.keys())
+            withheld = held | (rejected - objects.keys()) if status.rejected_runs else held
             for key, fields in switch.build_objects().items():
                 if key in withheld or fields.get("interface") in withheld:
                     continue

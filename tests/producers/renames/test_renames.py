@@ -219,8 +219,11 @@ async def test_two_sources_swap_names_as_advised(lab: Lab) -> None:
     await lab.sync("a", {"Host": {"east": {"id": 1}}}, config=TRACKED)
     await lab.sync("b", {"Host": {"west": {"id": 1}}}, config=TRACKED)
     east, west = lab.find("east").id, lab.find("west").id
-    [problem] = (await lab.plan("a", {"Host": {"west": {"id": 1}}}, config=TRACKED, continue_on_error=True)).findings
-    assert "temporary name" in problem.next_action
+    for source, name in (("a", "west"), ("b", "east")):
+        run = await lab.plan(source, {"Host": {name: {"id": 1}}}, config=TRACKED, continue_on_error=True)
+        [problem] = run.findings
+        assert "temporary name" in problem.next_action
+        assert run.counts["update"] == 0
 
     await lab.sync("b", {"Host": {"temporary": {"id": 1}}}, config=TRACKED)
     await lab.sync("a", {"Host": {"west": {"id": 1}}}, config=TRACKED)

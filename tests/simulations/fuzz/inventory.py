@@ -388,7 +388,7 @@ class Inventory:
                 self._refuse_shared_name(row.fields["name"])
         if len(set(keys)) < len(keys) or len(set(cabled_ports)) < len(cabled_ports):
             raise InvalidEditError
-        if self._has_swap_between_sources():  # Each would wait for the other. That is a known limit.
+        if self._has_swap_between_sources():  # Both syncs refuse that, and ask for a temporary name.
             raise InvalidEditError
 
     def _refuse_shared_name(self, name: str) -> None:
