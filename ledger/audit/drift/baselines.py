@@ -152,10 +152,10 @@ async def forget_deleted_peers(ledger: Ledger, binding_id: int, objects: Mapping
 
     A delete ends the links that are on record, but a plan that was made before it can claim one of them afterwards.
     """
-    unknown_ids = set()
+    unknown_ids: set[str] = set()
     for item in objects.values():
         unknown_ids.update(peer_id for peer_id in item.baseline.list_peers() if peer_id not in objects)
-    deleted_ids = set()
+    deleted_ids: set[str] = set()
     for node_ids in batched(sorted(unknown_ids), BATCH_SIZE, strict=False):
         nodes = await ledger.history.list_nodes([binding_id], node_ids)
         deleted_ids.update(node.key for node in nodes if node.is_deleted)
