@@ -3,11 +3,13 @@
 from dataclasses import replace
 from datetime import UTC, datetime
 from typing import Any
+from unittest import mock
 
 import pytest
 
 from ledger.core.exit_codes import ExitCode
 from ledger.events.bodies.policy import ApprovalRules, Precedence
+from ledger.ownership.rules import ObjectOwnership
 from ledger.plan import read_saved_plan
 from ledger.plan.manifest import PlanHeader
 from ledger.plan.read import load_plan_artifact
@@ -291,3 +293,27 @@ async def test_review_counts_dropped_rows_when_deletes_are_off(lab: Lab) -> None
     assert "no longer mapped" not in render_text(first.run_dir)
     run = await lab.plan("a", {"Host": {"g": {}, "h": {}}}, config=config)
     assert "Left alone (1): no longer mapped by this source\n  1 LabHost" in render_text(run.run_dir)
+
+
+async def test_late_release_does_not_hand_a_field_to_a_source_that_has_disputed_it_meanwhile(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {"h": {"note": "first"}}})
+    release = await lab.plan("a", {"Host": {"h": {}}})
+    await lab.sync("b", {"Host": {"h": {"note": "never written"}}})
+
+    assert await lab.apply(release) is ExitCode.DONE
+
+    assert "note" not in (await lab.get_state("h")).owners
+
+
+async def test_waiting_release_that_lists_no_vacated_fields_is_not_asked_again(lab: Lab) -> None:
+    await lab.sync("a", {"Host": {f"h{number}": {} for number in range(6)}})
+    cut_off: Inventory = {"Host": {"h0": {}}}
+    with mock.patch.object(ObjectOwnership, "list_vacated", return_value=[]):  # As in an older plan.
+        request = await lab.plan("a", cut_off)
+    assert await lab.apply(request) is ExitCode.APPROVAL_MISSING
+    async with lab.pipeline.open_ledger() as ledger:
+        waiting_claims = await read_waiting_claims(ledger, lab.pipeline.binding_id, "a")
+
+    repeated = await lab.plan("a", cut_off, waiting_claims=waiting_claims)
+
+    assert repeated.duplicate_of == request.run_id
