@@ -31,7 +31,7 @@ OldValues = Mapping[str, Mapping[str, Any]]
 
 
 class ProtectedChange(NamedTuple):
-    """A change of a protected field on one object.
+    """A change of a protected field on one object. Several can have the same mark, so count distinct marks.
 
     Attributes:
         target: The plan's change that makes it. At the far end of a link, that is a change to another object.
@@ -184,8 +184,10 @@ class _RuleCounter:
         effects_by_name = {by_name.describe_peer(holder, peer) for peer in by_name.peer_ids}
         by_id = self._compare_ids(change, name)
         for peer_id in sorted(by_id.peer_ids):
-            effects = {by_id.describe_peer(node_id or holder, peer_id), *effects_by_name}
-            yield ProtectedChange(mark_node(peer_id), change.target, effects)
+            mark = mark_node(peer_id)
+            yield ProtectedChange(mark, change.target, {by_id.describe_peer(node_id or holder, peer_id)})
+            # Any of the names could be this peer's. All peers share one set, because copies would need quadratic space.
+            yield ProtectedChange(mark, change.target, effects_by_name)
 
     def _compare_names(self, operation: PlannedOperation, name: str) -> LinkChange:
         old_value = (self._old_values or {}).get(operation.target, {}).get(name)

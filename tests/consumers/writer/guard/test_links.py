@@ -7,6 +7,8 @@ import pytest
 from ledger.audit.integrity.export import export_binding, verify_export
 from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.commit import Policy
+from ledger.lifecycle.field_changes import collect_old_values, find_field_changes
+from ledger.plan.changes import join_records
 from ledger.plan.holds import Hold
 from tests.support.harness.pipeline import Pipeline
 from tests.support.harness.switches import (
@@ -19,6 +21,7 @@ from tests.support.harness.switches import (
     switches,
     switches_sandbox,
 )
+from tests.support.plans.committed import cover
 from tests.support.plans.operations import clear, create, delete_nodes, many, update
 from tests.support.servers.sandbox import RunningSandbox
 
@@ -86,6 +89,18 @@ async def test_port_that_takes_the_name_of_a_counted_one_is_counted_again(switch
     changes = {"po1": {"members": (list_members("a").value, [])}}
     plan = switches.save([switches.update_lag(list_members(""))], changes, peer_ids={"members": switches.list_ids("b")})
     assert (await switches.pipeline.apply(plan)).state == "waiting"
+
+
+def test_count_of_a_long_list_needs_linear_space():
+    names = [f"p{number}" for number in range(50)]
+    write = update("LabLag", {"name": "po1"}, {"name": "po1"}, list_members(names), destination_id="po1")
+    [line] = cover([write], {"po1": {"members": ([], write.field_values["members"])}})
+    changes = join_records([write], [line.model_copy(update={"new_peer_ids": {"members": names}})]).changes
+    reach = {"LabPort.lag": {"LabPort": ["LabLag.members"]}}
+    counted = find_field_changes(changes, collect_old_values(changes), allow(5, "LabPort.lag"), reach)["LabPort.lag"]
+    sizes = {id(change.effects): len(change.effects) for change in counted}
+    assert len({change.mark for change in counted}) == len(names)
+    assert sum(sizes.values()) == 2 * len(names)  # One effect by id and one by name for each peer.
 
 
 async def test_create_that_would_empty_an_old_lag_is_not_sent(switches):
