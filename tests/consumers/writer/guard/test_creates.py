@@ -6,11 +6,18 @@ from unittest import mock
 import pytest
 
 from consumers.writer.apply import ApplyLoop
+from consumers.writer.guard.check import Allowance, RuleGuard
+from consumers.writer.guard.new_nodes import NewNodes
+from consumers.writer.guard.protections import Protections
+from consumers.writer.history import RunHistory
 from consumers.writer.settings import WriterHooks
 from ledger.core.exit_codes import ExitCode
 from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.commit import Policy
+from ledger.infrahub.nodes import PeerPointer
 from ledger.infrahub.reader import InfrahubReader
+from ledger.lifecycle.rule_names import resolve_reach
+from ledger.lifecycle.scopes import Scope
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.holds import Hold
 from scripts.servers.sandbox import FaultAnswer, FaultRule
@@ -23,7 +30,7 @@ from tests.support.harness.switches import (
     switches,
     switches_sandbox,
 )
-from tests.support.plans.operations import create, one, update
+from tests.support.plans.operations import create, delete_nodes, one, update
 
 __all__ = ["switches", "switches_sandbox"]
 
@@ -87,6 +94,25 @@ async def test_name_that_poses_as_the_id_of_a_parent_is_not_sent(switches, given
     outcome = await switches.pipeline.apply(switches.save([port]))
     assert outcome.state == "refused"
     assert switches.pipeline.mutations() == []
+
+
+async def test_id_of_a_deleted_parent_is_not_sent_although_an_earlier_write_has_confirmed_it(switches):
+    pipeline = switches.pipeline
+    switch_id = pipeline.add("LabSwitch", name="sw2")
+    identity = {"name": "x", "switch": {"peer_kind": "LabSwitch", "identity": {"id": switch_id}}}
+    port = create("LabPort", identity, {"name": "x"}, one("switch", "LabSwitch", id=switch_id))
+    peers = {"switch": {PeerPointer("LabSwitch", switch_id)}}
+    delete = delete_nodes(pipeline.sandbox.store.branches[pipeline.branch], switch_id)
+    async with pipeline.open_reader() as reader:
+        schema, rules = await reader.schema(), pipeline.require_approval
+        protections = Protections(rules, resolve_reach(rules, schema), Scope("netbox", {}, schema))
+        new_nodes = NewNodes(schema, reader, reader.read_own_creation, RunHistory("run"))
+        guard = RuleGuard(protections, Allowance(), new_nodes, schema, reader)
+        assert await guard.check(port, peers) == []
+
+        await guard.check(delete, {})
+        pipeline.sandbox.store.delete(switch_id, branch=pipeline.branch)
+        assert len(await guard.check(port, peers)) == 1
 
 
 @pytest.mark.parametrize(("cause", "shut"), [("mass_delete", ""), ("approval_rule", "a")])
@@ -192,6 +218,23 @@ async def test_after_a_resumption_only_a_port_that_is_no_older_than_its_switch_i
 
     with mock.patch.object(InfrahubReader, "read_own_creation", read_creation):
         assert (await switches.pipeline.resume(interrupted.run_id)).state == state
+
+
+async def test_after_a_resumption_a_new_parent_is_recognised_by_its_id(switches):
+    site = create("LabSite", {"name": "ams"}, {"name": "ams"})
+    operations = [create_from_template("LabSwitch", "sw2", "access"), site, create_port("a", "sw2", enabled=False)]
+    switches.pipeline.sandbox.faults.add(FaultRule(answer=FaultAnswer.TEXT_500, contains="LabSiteUpsert"))
+    interrupted = await switches.pipeline.apply(switches.save(operations))
+    store, branch = switches.pipeline.sandbox.store, switches.pipeline.branch
+    store.update(switches.pipeline.events("operation.applied")[0]["node_id"], {"name": "spare"}, branch=branch)
+    store.update(switches.ids["sw1"], {"name": "sw2"}, branch=branch)
+
+    # Equal times of creation leave only the id to tell the two switches apart.
+    made_at = datetime.fromisoformat("2000-01-01T00:00:00Z")
+    with mock.patch.object(InfrahubReader, "read_own_creation", return_value=made_at):
+        outcome = await switches.pipeline.resume(interrupted.run_id)
+    assert outcome.state == "refused"
+    assert switches.shut == ""
 
 
 async def test_template_with_protected_components_needs_an_approver(switches):
