@@ -4,11 +4,11 @@ An item is an object like any row. If ``init`` cannot map a table, the forecast 
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from dataclasses import dataclass, field
 
 from producers.config.markers import Markers
-from producers.config.model import EntryTable
+from producers.config.model import SyncConfiguration
 from producers.config.paths import WHOLE_ROW, split_path
 from producers.planner.extract.mapping import format_row_set
 from producers.planner.extract.records import SourceRecord
@@ -23,6 +23,7 @@ from producers.sources.context import find_entry_paths, resolve_path
 HAS_PROBLEM = "of the problems below"
 HAS_NO_ENTRY = "the mapping has no entry for them"
 IS_FILTERED = "a filter excludes them or their parents"
+IS_WAITING = "they wait for a confirmation"
 
 
 @dataclass(slots=True)
@@ -51,25 +52,26 @@ class ItemCounts:
 
 
 class ItemCounter:
-    """Adds the items inside the rows of one file to ``counts``, given that file's entries and records."""
+    """Adds the items inside the rows of one file to ``counts``, given that file's records."""
 
     def __init__(
         self,
         counts: ItemCounts,
         inventory: Inventory,
         endpoint: str,
-        entries: Sequence[EntryTable],
+        config: SyncConfiguration,
         records: Sequence[SourceRecord],
         computed: ComputedPlan,
-        markers: Markers | None,
+        waiting: Set[SourceRecord],
     ) -> None:
         self._counts = counts
         self._inventory = inventory
         self._endpoint = endpoint
-        self._entries = entries
+        self._entries = [item for item in config.schema_mapping if inventory.find_name(item.mapping or "") == endpoint]
         self._records = records
         self._computed = computed
-        self._markers = markers or Markers([])
+        self._waiting = waiting
+        self._markers = config.markers or Markers([])
 
     def count(self, rows: Sequence[Row], for_each: tuple[str, ...] = ()) -> None:
         """Count the tables inside some rows, at any depth. ``for_each`` leads from the file's own rows to those."""
@@ -95,7 +97,9 @@ class ItemCounter:
         selected = {record.position for record in records}
         skipped = {record.position for record in records if self._computed.problems.is_skipped(record)}
         unmatched = selected.intersection(self._computed.matches.unmatched_rows)  # The report names these instead.
-        self._counts.arriving += len(selected - skipped - unmatched)
+        waiting = {record.position for record in records if record in self._waiting} - skipped
+        self._counts.arriving += len(selected - skipped - unmatched - waiting)
+        self._counts.left_out += Counter({(IS_WAITING, row_set): len(waiting)})
         self._counts.left_out += Counter({(HAS_PROBLEM, row_set): len(skipped - unmatched)})
         self._counts.left_out += Counter({(IS_FILTERED, row_set): total - len(selected)})
 

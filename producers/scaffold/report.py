@@ -34,7 +34,8 @@ from producers.planner.request import PlanOptions
 from producers.scaffold.completeness import Completeness, CompletenessCounter, Share
 from producers.scaffold.draft import Row, has_data
 from producers.scaffold.inventory import Inventory
-from producers.scaffold.item_counts import HAS_NO_ENTRY, HAS_PROBLEM, IS_FILTERED, ItemCounter, ItemCounts
+from producers.scaffold.item_counts import HAS_NO_ENTRY, HAS_PROBLEM, IS_FILTERED, IS_WAITING, ItemCounter, ItemCounts
+from producers.scaffold.waiting import WaitingObjects, find_waiting_objects
 from producers.sources.context import find_entry_paths
 
 _MAX_NAMED_ENDPOINTS = 10  # A token that may view only the synced types is denied about 100 endpoints of NetBox.
@@ -79,6 +80,7 @@ class MappingReport:
         completeness: The same for their values and links.
         created: The number of objects that a sync would create now. Unlike ``objects``, it includes those without a
             row of their own, such as a site that only a column of the devices names.
+        waiting: The objects that it would create only after a confirmation. They neither arrive nor count as created.
         left_out: The number of the other objects, by reason and endpoint. A reason is a clause.
         withheld: The rows of the endpoints, and the values of the columns, that ``init`` leaves out on purpose.
         offered: The rows of each endpoint that awaits the user's request. They do not count either.
@@ -99,6 +101,7 @@ class MappingReport:
     objects: Share
     completeness: Completeness
     created: int
+    waiting: WaitingObjects
     left_out: Mapping[str, Mapping[str, int]]
     withheld: Mapping[str, int]
     offered: Mapping[str, int]
@@ -149,7 +152,7 @@ class MappingReport:
             sentences.append(f"Left out on purpose, and not counted: {format_counts(self.withheld)}.")
         for reason, counts in self.left_out.items():
             sentences.append(f"Left out, because {reason}: {format_counts(counts)}.")
-        return [*sentences, *self.list_read_problems(), *self.losses]
+        return [*sentences, *self.waiting.describe(), *self.list_read_problems(), *self.losses]
 
     def list_read_problems(self) -> list[str]:
         """Return a sentence for each warning of the source, and for each reason why endpoints were not read."""
@@ -246,7 +249,9 @@ def build_report(
         unreadable_rows=extracted.unreadable_rows,
         schema_advice=schema_advice,
     )
-    computed = compute_plan(_build_context(config, mapping, destination, sync), records)
+    context = _build_context(config, mapping, destination, sync)
+    computed = compute_plan(context, records)
+    waiting = find_waiting_objects(context, computed)
 
     counter = CompletenessCounter(config, mapping, computed, inventory)
     objects = Share()
@@ -261,7 +266,7 @@ def build_report(
             if _is_without_object(item, computed) or not (is_inventory or item.records):
                 continue
             main_records = [counter.get_main_record(record) for record in _list_own_records(item)]
-            reason = _explain_absence(item, main_records, computed, unselected)
+            reason = _explain_absence(item, main_records, computed, waiting, unselected)
             counter.count(name, item.row, item.records if reason is None else ())
             key = frozenset(record for record in main_records if not record.entry.is_constant)
             if key:
@@ -274,13 +279,15 @@ def build_report(
             elif not item.records or not all(record.entry.update_only for record in item.records):  # See ``matches``.
                 left_out[reason][name] += 1
 
-    _count_items(config, inventory, rows_by_name, computed).add_to(objects, left_out, counter.completeness)
+    items = _count_items(config, inventory, rows_by_name, computed, waiting)
+    items.add_to(objects, left_out, counter.completeness)
 
     read_columns = _list_read_columns(config)
     return MappingReport(
         objects=objects,
         completeness=counter.completeness,
-        created=sum(operation.action == "create" for operation in computed.operations),
+        created=sum(operation.action == "create" for operation in computed.operations) - len(waiting.records),
+        waiting=waiting,
         left_out=left_out,
         withheld={name: count for name, count in inventory.count_withheld().items() if name not in read_columns},
         offered=inventory.count_offered(),
@@ -302,15 +309,15 @@ def _count_items(
     inventory: Inventory,
     rows_by_name: Mapping[str, Collection[_SourceRow]],
     computed: ComputedPlan,
+    waiting: WaitingObjects,
 ) -> ItemCounts:
     counts = ItemCounts()
     if not inventory.has_files or inventory.yields_text:
         return counts
     for name, source_rows in sorted(rows_by_name.items()):
-        entries = [entry for entry in config.schema_mapping if inventory.find_name(entry.mapping or "") == name]
         records = [record for item in source_rows for record in item.records]
         if rows := [item.row for item in source_rows if not _is_without_object(item, computed)]:
-            ItemCounter(counts, inventory, name, entries, records, computed, config.markers).count(rows)
+            ItemCounter(counts, inventory, name, config, records, computed, waiting.records).count(rows)
     return counts
 
 
@@ -486,13 +493,15 @@ def _list_own_records(item: _SourceRow) -> list[SourceRecord]:
 
 
 def _explain_absence(
-    item: _SourceRow, records: Sequence[SourceRecord], computed: ComputedPlan, unselected: str
+    item: _SourceRow, records: Sequence[SourceRecord], computed: ComputedPlan, waiting: WaitingObjects, unselected: str
 ) -> str | None:
     """Return why a row does not arrive, or None if it does. Creating only a placeholder does not count."""
     if item.is_outside_query:
         return "the endpoint's query excludes them"
     if any(map(computed.problems.is_skipped, records)):
         return HAS_PROBLEM
+    if not waiting.records.isdisjoint(records):
+        return IS_WAITING
     is_placeholder_only = all(record.entry.is_constant for record in records)
     return unselected if is_placeholder_only else None
 

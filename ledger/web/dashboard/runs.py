@@ -14,15 +14,16 @@ from starlette.responses import Response
 from ledger.app.planning.revert_offers import list_offers
 from ledger.app.reports.bindings import describe_binding
 from ledger.app.reports.headlines import describe_runs
-from ledger.app.tokens import Permission
+from ledger.app.tokens import Caller, Permission
 from ledger.events.loaded import parse_body
-from ledger.lifecycle.run import STORED_STATUSES, OutcomeName, RunStatus, format_policy
+from ledger.lifecycle.run import STORED_STATUSES, OutcomeName, Run, RunStatus, format_policy
+from ledger.lifecycle.sync_status import SyncStatus
 from ledger.store.runs import OperationFilter, RunFilter
 from ledger.web.auth import CAN_READ, CurrentCaller
 from ledger.web.dashboard.rendering import PageQuery, SearchText, is_refresh, render
 from ledger.web.pagination import paginate_operations, paginate_runs, to_utc
 from ledger.web.parameters import RUN_PATH, BindingFilter, BindingId, Cursor, KindName, Ordinal, RunId, SourceName
-from ledger.web.service import Service
+from ledger.web.service import Service, WebService
 
 router = APIRouter(dependencies=[CAN_READ])
 
@@ -143,7 +144,18 @@ async def show_run(
         offers=offers,
         links_to_offers=links_to_offers,
         reverts=reverts,
+        coming_sync=await _find_coming_sync(service, caller, run),
     )
+
+
+async def _find_coming_sync(service: WebService, caller: Caller, run: Run) -> SyncStatus | None:
+    """Return the sync with which a worker will replace a run that needs a new plan. No sync repeats a revert."""
+    if not run.needs_new_plan or run.is_replaced or run.reverts:
+        return None
+    for sync in await service.list_syncs(caller):
+        if (sync.binding_id, sync.source) == (run.binding_id, run.source) and sync.served and not sync.paused:
+            return sync
+    return None
 
 
 @router.get(RUN_PATH + "/operations")

@@ -14,6 +14,7 @@ from ledger.core.errors import Finding, Remedy
 from ledger.core.text import format_duration
 from ledger.events.bodies.operations import OperationFailed
 from ledger.events.bodies.runs import PlanRefused
+from ledger.lifecycle.sync_status import SyncTarget
 from ledger.plan.model import RemovedObject
 from ledger.web.dashboard.home import MAX_BARS, Period, load_activity
 from ledger.web.dashboard.rendering import format_datetime_input
@@ -260,6 +261,26 @@ async def test_new_plan_is_offered_by_remedy_not_by_wording(writable: WritableSi
     await writable.recording.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
     page = await _read(writable.server, f"/bindings/1/runs/{plan.run_id}")
     assert ("Next: create a new plan" in page) == (remedy is Remedy.REPLAN)
+
+
+async def test_stale_run_announces_the_sync_of_a_worker_unless_that_is_paused(writable: WritableSite) -> None:
+    plan, recording = make_small_plan("run-stale"), writable.recording
+    finding = Finding(code="StalePlanError", message="No.", next_action="sync again", remedy=Remedy.REPLAN)
+    await recording.commit(plan)
+    await recording.event("plan.refused", PlanRefused(findings=[finding]), plan.run_id, n=0)
+    schedules, tomorrow = recording.ledger.schedules, datetime.now(UTC) + timedelta(days=1)
+    row = await recording.ledger.bindings.get_by_id(recording.binding_id)
+    await schedules.declare("nightly", SyncTarget("netbox", row.url, row.branch), "@daily", tomorrow)
+    await schedules.claim_pass("nightly", "worker", 60, tomorrow)  # A worker polls, but no pass is due.
+    await schedules.control("nightly", "follow_up")
+
+    page = await _read(writable.server, "/bindings/1/runs/run-stale", Role.READER)
+    assert "Next: a sync is coming" in page
+    assert "Next sync: due now" in page
+    assert "apply-ledger plan" not in page
+
+    await schedules.control("nightly", "pause", reason="CHG-1")
+    assert "Next: create a new plan" in await _read(writable.server, "/bindings/1/runs/run-stale")
 
 
 @pytest.mark.rules("G11")

@@ -134,7 +134,8 @@ def test_address_with_another_mask_waits_like_a_rename(trial: Trial, cli_databas
     output = trial.run("sync", "--yes", *options, code=7)
     assert "'10.8.0.1/25' has nearly the same key as IpamIPAddress '10.8.0.1/24'" in " ".join(output.split())
     assert "'10.8.0.2/32' looks like IpamIPAddress '10.8.0.2/24'" in " ".join(output.split())
-    assert "rename, create 1 object)" in " ".join(output.split())
+    assert "(to rename)" in " ".join(output.split())
+    assert "(to go ahead anyway: create 1 object)" in " ".join(output.split())
     assert len(sandbox.journal.entries()) == writes
 
 

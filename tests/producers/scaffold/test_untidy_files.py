@@ -5,6 +5,7 @@ from typing import Any
 
 import pytest
 
+from ledger.core.exit_codes import ExitCode
 from tests.producers.scaffold.second_source import init
 from tests.support.harness.scaffold import Trial, read_values
 from tests.support.plans.acme_schema import kind
@@ -68,6 +69,19 @@ def test_update_maps_ports_that_the_devices_have_gained(trial: Trial) -> None:
     trial.run("init", "--update")
 
     assert trial.list_creates("InterfacePhysical").keys() == {"e1"}
+
+
+def test_forecast_counts_what_will_wait_for_a_confirmation(trial: Trial) -> None:
+    sandbox = trial.serve_schema(load_library())
+    devices = [*list_devices([{"name": "e1"}], []), {"name": "sw3", "site": "OSLO", "interfaces": [{"name": "e3"}]}]
+
+    output = " ".join(init(trial, "devices.yaml", devices).split())
+    trial.run("sync", "--yes", code=ExitCode.APPROVAL_MISSING)
+
+    assert "3 of 5 objects will arrive" in output
+    assert "3 new objects will wait for a confirmation, because the new LocationSite 'OSLO' looks like" in output
+    assert "The first sync will create 4 objects" in output
+    assert read_values(sandbox, "DcimDevice", "name").keys() == {"sw1", "sw2"}
 
 
 def test_forecast_counts_the_items_that_are_left_out(trial: Trial) -> None:

@@ -32,9 +32,11 @@ from tests.simulations.fuzz.checks import Allowance, Checks, Failure
 from tests.simulations.fuzz.installation import Installation, Rules, run_installation
 from tests.simulations.fuzz.steps import (
     EXEMPT_CABLES,
+    LIMIT_CHANGES,
     LIMIT_DELETES,
     LIMIT_SERIALS,
     LOW_MAX_DELETES,
+    MAX_CHANGES,
     MAX_SERIALS,
     MORE_SITES,
     SITES_PER_SEED,
@@ -79,7 +81,14 @@ class Campaign(ExitStack):
             rules = rules._replace(max_deletes=LOW_MAX_DELETES)
         if LIMIT_SERIALS in steps:
             rules = rules._replace(max_serials=MAX_SERIALS)
-        checks = Checks(installation.first_rows, **rules._asdict())
+        if LIMIT_CHANGES in steps:
+            rules = rules._replace(max_changes=MAX_CHANGES)
+        checks = Checks(
+            installation.first_rows,
+            exempts_cables=rules.exempts_cables,
+            max_deletes=rules.max_deletes,
+            max_serials=rules.max_serials,
+        )
         async with installation.open_copy(rules) as context:
             trial = Trial(installation, context, checks, log)
             try:

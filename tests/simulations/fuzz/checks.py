@@ -21,6 +21,7 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 * No sync asks again about a kept edit, until the row or a person changes that field.
 * If a sync has more deletes than ``max_deletes``, each needs an approver, however they are divided.
 * With a rule on serial numbers, no more switches change theirs without an approver than the rule allows in an hour.
+* No switch is created beside another source's twin without a question. The refusal that leads to it does not repeat.
 
 ``tests.support.kept_objects`` and ``tests.support.entered_values`` keep the records by which these checks judge.
 """
@@ -60,6 +61,7 @@ from tests.simulations.fuzz.questions import (
 )
 from tests.simulations.fuzz.reviews import Key, Review, ShownFields, Subject, apply_shown_values, build_key
 from tests.simulations.fuzz.serials import SerialChanges
+from tests.simulations.fuzz.twins import Twins
 from tests.support.kept_objects import KeptObjects, find_parts, find_referents
 from tests.support.removal_reasons import PassFacts, Verdicts, iter_false_verdicts
 
@@ -105,6 +107,10 @@ class Allowance(Enum):
         "A confirmed request goes on to wait for an approver. It overwrites serial numbers that people have typed, and"
         " those count towards the rule only once somebody confirms them."
     )
+    NEW_TWIN = (
+        "An approved request is refused. Another source has since created a twin of one of its switches, and the review"
+        " says nothing about that."
+    )
     VALUE_BY_HAND = "The replay lacks a value that the ledger has never had to write. A person entered it in Infrahub."
 
 
@@ -149,6 +155,7 @@ class Checks:
         self._sources = {row_id: row.source for row_id, row in first_rows.items()}  # Also of rows that are gone.
         self._reentered: set[int] = set()  # The ids of dropped rows whose switch has been entered again.
         self._kept = KeptObjects()
+        self._twins = Twins(self._sources)
 
     def fail(self, check: str, detail: object, row_id: int | None = None) -> None:
         site = None if row_id is None else row_id // IDS_PER_SITE
@@ -176,6 +183,7 @@ class Checks:
         for node_id in sorted(before.keys() - after.keys()):
             self._check_delete_by_pass(node_id, before, dropped)
         self._check_writes(before, after)
+        self._check_twins(Review(), before, after)
         self._check_large_prune(source, before, after)
         self._check_ports_beside_dropped_cables(source, after, dropped)
 
@@ -389,6 +397,7 @@ class Checks:
         self._entered.note_decision(filter(review.shows_loss, self._entered.present))
         self._check_entered_values(before, after)
         self._check_writes(before, after)
+        self._check_twins(review, before, after)
         check = "an approval writes only what it showed"
         deleted = before.keys() - after.keys()
         for node_id in sorted(deleted - review.deletes.keys()):
@@ -406,6 +415,16 @@ class Checks:
             for name in changed:
                 if not _is_shown(shown, node, name, after):
                     self.fail(check, f"it has written {name}, and showed {shown}", node.row_id)
+
+    def check_refusal(self, review: Review, nodes: Nodes, message: str | None) -> None:
+        """Check that a current request was refused only because of a new twin, and for the first time."""
+        row_ids = self._twins.list_unmentioned(review, nodes)
+        if not row_ids:
+            self.fail("requests can be answered in any order", f"a run is refused: {message}")
+            return
+        self.allow(Allowance.NEW_TWIN)
+        for row_id in self._twins.note_refusal(row_ids):
+            self.fail("no refusal repeats", f"a second request is refused: {message}", row_id)
 
     def _check_kept_deletes(self, review: Review, before: Nodes, after: Nodes) -> None:
         deleted = before.keys() - after.keys()
@@ -465,6 +484,10 @@ class Checks:
                 self.fail("a row keeps its node", "its node was deleted, or has another row", node.row_id)
             if node_id in after:
                 self._check_links(node_id, before, after, dropped)
+
+    def _check_twins(self, review: Review, before: Nodes, after: Nodes) -> None:
+        for row_id in self._twins.list_undecided(review, before, after):
+            self.fail("no object is duplicated without a decision", "another source has a twin of this switch", row_id)
 
     def _check_entered_values(self, before: Nodes, after: Nodes) -> None:
         self._entered.note_source_values(list_row_entries(self._rows, before) | list_row_entries(self._rows, after))

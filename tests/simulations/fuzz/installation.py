@@ -42,6 +42,7 @@ class Rules(NamedTuple):
     exempts_cables: bool = False
     max_deletes: int = DEFAULT_MAX_DELETES
     max_serials: int | None = None
+    max_changes: int | None = None
 
 
 class Installation:
@@ -127,7 +128,7 @@ class Installation:
 
     def _write_settings(self, rules: Rules) -> None:
         deletes = '{ except = ["DcimCable"] }' if rules.exempts_cables else "true"
-        required = [f"deletes = {deletes}", f"more_than = {200 * self.sites}"]
+        required = [f"deletes = {deletes}", f"more_than = {rules.max_changes or 200 * self.sites}"]
         if rules.max_serials is not None:
             required.append(f'fields."{SERIAL_RULE}" = {{ more_than = {rules.max_serials} }}')
         lines = [

@@ -201,6 +201,24 @@ class Inventory:
         for number in (1, 2, 3):
             self._add(new + number, source, PORT, name=f"e{number}", device=[new], mtu=1500)
 
+    def add_twins_by_name(self, new: int, rack: int, other_rack: int) -> None:
+        """Add a switch to each source. Their names differ only in case."""
+        twin = self._add_to_both_sources(new, rack, other_rack)
+        self[twin]["name"] = self[new]["name"].upper()
+
+    def add_twins_by_serial(self, new: int, rack: int, other_rack: int) -> None:
+        """Add a switch to each source. They have the same serial number."""
+        twin = self._add_to_both_sources(new, rack, other_rack)
+        self[twin]["serial_number"] = self[new]["serial_number"]
+
+    def _add_to_both_sources(self, new: int, rack: int, other_rack: int) -> int:
+        """Add a switch in each rack, and return the id of the second."""
+        if self.rows[rack].source == self.rows[other_rack].source:
+            raise InvalidEditError
+        self.add_switch(new, rack)
+        self.add_switch(new + 5, other_rack)
+        return new + 5
+
     def set_serial(self, new: int, device: int) -> None:
         self[device]["serial_number"] = f"S{new}"
 

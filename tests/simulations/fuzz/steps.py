@@ -22,6 +22,8 @@ A step is a word and its arguments. Semicolons separate the steps::
     A person decides every request that waits.
 ``approve_oldest``, ``approve_newest``, ``reject_oldest``, ``reject_newest``
     A person decides one request of each source. One pass asks about manual edits first.
+``approve_both``
+    Both sources have a pass. A person then approves all their requests, without a pass in between.
 ``keep 10``
     A person rejects the delete of this row's object by name. The rest of the request goes on waiting.
 ``freeze``, ``unfreeze``
@@ -32,6 +34,8 @@ A step is a word and its arguments. Semicolons separate the steps::
     For the whole history, ``max_deletes`` is 2.
 ``limit_serials``
     For the whole history, only 8 switches may change their serial number without an approver.
+``limit_changes``
+    For the whole history, a sync with more than 3 changes needs an approver. A new switch with its ports has 4.
 ``more_sites 2000``
     The sources have all sites up to that of this id. With only one, the delete of two cables is a mass delete.
 
@@ -68,6 +72,7 @@ SITES_PER_SEED = 15
 LOW_MAX_DELETES = 2
 MAX_SERIALS = 8
 """A day changes about ten serial numbers, so the first pass tends to fit and a later one does not."""
+MAX_CHANGES = 3
 _DAYS = 3
 _MAX_EDITS_A_DAY = 3
 _CHANCE_OF_LOSS = 0.04  # For each edit.
@@ -144,6 +149,10 @@ _CHANCE_OF_ANY_EDIT = 0.15  # For each site and day.
 _CABLE_WORK: dict[tuple[str, ...], int] = {("delete", CABLE): 1, ("recable", CABLE, PORT): 12}
 _PARTIAL_ANSWERS = ["approve_oldest", "approve_newest", "reject_oldest", "reject_newest"]
 
+# In some histories, both sources add what may be the same switch.
+_CHANCE_OF_TWINS = 0.4  # For each site and day.
+_TWINS: dict[tuple[str, ...], int] = {("add_twins_by_name", RACK, RACK): 1, ("add_twins_by_serial", RACK, RACK): 1}
+
 _MANUAL_EDITS = [
     ("set_serial", DEVICE),
     ("set_mtu", PORT),
@@ -178,6 +187,7 @@ class Step(NamedTuple):
 EXEMPT_CABLES = Step("exempt_cables")
 LIMIT_DELETES = Step("limit_deletes")
 LIMIT_SERIALS = Step("limit_serials")
+LIMIT_CHANGES = Step("limit_changes")
 MORE_SITES = Step("more_sites", (2 * IDS_PER_SITE,))
 
 
@@ -213,14 +223,16 @@ def invent_steps(seed: int) -> list[Step]:
     """Return the histories of a seed.
 
     Even seeds exempt cables from approval. Multiples of 5 have several questions at once, and multiples of 10 also a
-    low ``max_deletes``. Of the other seeds, 2, 3, 6, 7 and so on are about kept objects. The rest are ordinary
-    days, of which 1, 9, 17 and so on have an approval rule on serial numbers.
+    low ``max_deletes``. Of the other seeds, 2, 3, 6, 7 and so on are about kept objects. In 13, 21, 29 and so on, both
+    sources add twins. The rest are ordinary days, of which 1, 9, 17 and so on have an approval rule on serial numbers.
     """
     steps = [EXEMPT_CABLES] if seed % 2 == 0 else []
     if seed % 10 == 0:
         steps.append(LIMIT_DELETES)
     if seed % 5 == 0:
         return steps + _invent_questions(seed)
+    if seed % 8 == 5:
+        return [*steps, LIMIT_CHANGES, *_invent_twins(seed)]
     if seed % 8 == 1:
         steps.append(LIMIT_SERIALS)
     is_about_kept_objects = seed % 4 >= 2
@@ -419,6 +431,29 @@ def _invent_edits_at_cable(rng: random.Random, inventory: Inventory, row_id: int
     if not ports or rng.random() >= _CHANCE_OF_EDIT_AT_CABLE:
         return []
     return [Step(BY_HAND + "set_mtu", (new, rng.choice(ports)))]
+
+
+# Histories with twins
+
+
+def _invent_twins(seed: int) -> list[Step]:
+    """Return histories in which the requests of both sources wait with what may be the same switch."""
+    rng = random.Random(seed)
+    inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
+    steps = []
+    for day in range(_DAYS):
+        for site in range(SITES_PER_SEED):
+            new = site * IDS_PER_SITE + FIRST_NEW_ID + 100 * day
+            if rng.random() < _CHANCE_OF_TWINS:
+                edit, inventories[site] = _invent_edit(rng, inventories[site], new, _TWINS)
+                steps.append(edit)
+            if rng.random() < _CHANCE_OF_OTHER_EDIT:
+                edit, inventories[site] = _invent_edit(rng, inventories[site], new + 10, _ROUTINE_EDITS)
+                steps.append(edit)
+        steps.append(Step("approve_both"))
+        if answer := rng.choice([None, "approve", *_PARTIAL_ANSWERS]):
+            steps += [*(Step("pass", source=source) for source in rng.sample(SOURCES, len(SOURCES))), Step(answer)]
+    return steps
 
 
 # Histories about kept objects

@@ -210,6 +210,16 @@ async def test_exempt_cables_exceed_max_deletes_together_although_one_waits_with
     assert result.situations["deletes in several requests"]
 
 
+@pytest.mark.long
+@pytest.mark.slow
+async def test_twins_in_two_waiting_requests_are_refused_once_and_then_asked_about(campaign: Campaign) -> None:
+    steps = "limit_changes; add_twins_by_name 100 3 42; add_twins_by_serial 110 42 3; approve_both"
+    result = await campaign.run(parse_steps(steps))
+    assert result.failures == []
+    assert result.situations["requests of both sources approved"]
+    assert result.allowances[Allowance.NEW_TWIN] == 1
+
+
 async def test_failure_is_shrunk_to_the_steps_of_one_site_that_it_needs(campaign: Campaign) -> None:
     failure = Failure("a pass completes", "", site=None)
     needed = parse_steps("delete 110 10; pass east")

@@ -92,6 +92,8 @@ class Trial:
                 await self._approve(await self._choose_requests(step.action))
             case "reject" | "reject_oldest" | "reject_newest":
                 await self._reject(await self._choose_requests(step.action))
+            case "approve_both":
+                await self._approve_both()
             case "keep":
                 await self._keep(step.ids[0])
             case "freeze":
@@ -101,7 +103,7 @@ class Trial:
                 await self._unfreeze()
             case "lose_response" | "lose_request":
                 self._lose_answer(step.ids[0], is_written=step.action == "lose_response")
-            case "exempt_cables" | "limit_deletes" | "limit_serials" | "more_sites":
+            case "exempt_cables" | "limit_deletes" | "limit_serials" | "limit_changes" | "more_sites":
                 pass  # The installation was opened that way.
             case "add_switch_twice":
                 self._add_switch_twice(step)
@@ -265,9 +267,20 @@ class Trial:
             self._checks.check_approval(review, before, after)
             if _has_passed_to_approver(approval, run):
                 self._checks.allow(Allowance.CONFIRMED_SERIAL)
+            elif run_id in self._current_requests and run.state == "refused":
+                self._checks.check_refusal(review, before, run.message)
             elif run_id in self._current_requests and run.state != "applied":
                 self._checks.fail("requests can be answered in any order", f"a run is {run.state}: {run.message}")
             self._count(f"approved and {run.state}", run.message)
+
+    async def _approve_both(self) -> None:
+        """Let each source make its requests before any is approved, so that no plan knows of the other's changes."""
+        for source in SOURCES:
+            await self._sync(source)
+        requests = await self._list_requests("waiting")
+        if {approval.request.source for approval in requests.values()} == set(SOURCES):
+            self._count("requests of both sources approved")
+        await self._approve(requests)
 
     async def _reject(self, requests: Mapping[str, Approval]) -> None:
         for run_id, approval in requests.items():

@@ -388,19 +388,21 @@ def only_a_rule_needs_an_approver(history: History, outcome: Outcome) -> Violati
 def the_oldest_request_stays(history: History, outcome: Outcome) -> Violations:
     """A pass does not cancel the oldest request only to ask for all of its changes again.
 
-    It may if it doubts which objects they are about: after a restore, or if row ids seem to be reassigned. It
-    also may if they refer to a node that was deleted before the pass, because the request could not be applied.
+    It may if it doubts which objects they are about: after a restore, if row ids seem to be reassigned, or if it has a
+    doubt about a name or a match that the request lacks. It also may if they refer to a node that was deleted before
+    the pass, because the request could not be applied.
     """
     if not outcome.earlier_requests:
         return
     oldest = outcome.earlier_requests[0]
     if not oldest.peers.isdisjoint(outcome.already_deleted):
         return
+    new_doubts = {"similar_key", "doubted_match"} - oldest.causes
     waiting: set[str] = set()
     for request in outcome.requests:
         if request.run_id == oldest.run_id:
             return
-        if request.causes.isdisjoint({"destination_changed", "reassigned_ids"}):
+        if request.causes.isdisjoint({"destination_changed", "reassigned_ids", *new_doubts}):
             waiting.update(request.changes)
     if oldest.changes <= waiting:
         yield f"Run {oldest.run_id} was superseded, although {outcome.source} still asks for all of its changes."
