@@ -12,6 +12,9 @@ The user can choose which kinds to export. If sites are not exported, the device
 human-friendly id. If the site has no human-friendly id, the snapshot includes a minimal upsert for the site, with only
 the ``matchOn`` fields.
 
+An entry lacks each attribute that seems to hold a password, unless the schema's key needs it. A restore therefore
+leaves that field alone, and the ledger does not store the password (ADR 0094).
+
 A snapshot does not keep the origin of a link. One that an object inherits from a profile is restored as a direct link.
 """
 
@@ -25,9 +28,11 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship, find_default_key
+from ledger.core.text import format_count
 from ledger.infrahub.missing_peers import resolve_missing_peers
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
+from producers.config.secret_names import holds_secret
 from producers.errors import InvalidRowError
 
 _SERVER_KIND = re.compile(r"(?!CoreStandardGroup$)(Core|Internal)[A-Z]")
@@ -62,7 +67,8 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
     names = _name_entries(tables, entries)
     lines = sorted((names[node_id], _render(tables, names, entry)) for node_id, entry in entries.items())
     one_line_per_name = dict(lines)  # Objects with the same name cannot be told apart, which is listed as a loss.
-    return Snapshot("".join(one_line_per_name.values()), tuple(_list_losses(tables, names.values())))
+    losses = [*_list_losses(tables, names.values()), *_list_omitted_secrets(entries.values())]
+    return Snapshot("".join(one_line_per_name.values()), tuple(losses))
 
 
 # Reading
@@ -261,15 +267,31 @@ class _KeyGraph:
 
 
 class _Entry(NamedTuple):
-    """An object that gets a line in the document. ``key`` has the fields of its ``matchOn``."""
+    """An object that gets a line in the document.
+
+    Attributes:
+        key: The fields of its ``matchOn``.
+        secrets: The attributes that the line lacks, because they seem to hold a password.
+    """
 
     table: _Table
     node: ObservedObject
     key: Sequence[str]
+    secrets: Sequence[str]
 
     def list_fields(self) -> set[str]:
         """Return all fields of the line."""
-        return {*self.key, *self.table.fields} if self.table.is_chosen else set(self.key)
+        fields = {*self.key, *self.table.fields} if self.table.is_chosen else set(self.key)
+        return fields.difference(self.secrets)
+
+
+def _build_entry(table: _Table, node: ObservedObject, key: Sequence[str]) -> _Entry:
+    secrets = []
+    for name in table.fields:
+        is_written = name in key or name not in node.inherited
+        if is_written and holds_secret(node.attributes.get(name), name) and name not in find_default_key(table.kind):
+            secrets.append(name)
+    return _Entry(table, node, [name for name in key if name not in secrets], secrets)
 
 
 def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict[str, _Entry]:
@@ -284,7 +306,7 @@ def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict
         node = pending.pop()
         if node.id in entries:
             continue
-        entry = _Entry(tables[node.kind], node, keys[node.id])
+        entry = _build_entry(tables[node.kind], node, keys[node.id])
         entries[node.id] = entry
         for pointer in _iter_peers(node, entry.list_fields()):
             peer = _get_node(tables, pointer)
@@ -403,3 +425,15 @@ def _list_losses(tables: _Tables, names: Iterable[_Name]) -> list[str]:
         if count > 1:
             losses.append(f"{count - 1:,} of the {count:,} indistinguishable objects #{name.client_id}")
     return losses
+
+
+def _list_omitted_secrets(entries: Iterable[_Entry]) -> list[str]:
+    """Return a description of each attribute that some entries lack, because it seems to hold a password."""
+    counts: Counter[str] = Counter()
+    for entry in entries:
+        if entry.table.is_chosen:
+            counts.update(f"{entry.node.kind}.{name}" for name in entry.secrets)
+    return [
+        f"{path} of {format_count(count, 'object')} (it seems to hold a password)"
+        for path, count in sorted(counts.items())
+    ]

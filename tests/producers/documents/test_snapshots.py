@@ -181,3 +181,11 @@ async def test_resumed_run_finds_keyless_peer(lab: Lab) -> None:
     await pipeline.resume(run.run_id)
     assert lab.get_peers("h", "tags") == {"memo"}
     assert is_settled(await plan(pipeline, text))
+
+
+@pytest.mark.slow
+async def test_snapshot_does_not_match_objects_by_a_typed_password(pipeline: Pipeline) -> None:
+    pipeline.add("LabLogin", user="admin, password: Vx7-made-up-41")
+    result = await snapshot(pipeline, "LabLogin")
+    assert "vx7" not in result.text.lower()
+    assert (await plan(pipeline, result.text)).counts["none"] == 1
