@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from ledger import DocumentSource, PlanOptions
+from ledger.app.sync import passes
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.installation import Installation
 
@@ -160,3 +161,50 @@ async def test_report_and_review_name_whoever_planned_with_the_option(site: Inst
 async def test_option_that_answers_nothing_is_no_exception_in_the_report(site: Installation) -> None:
     await site.app.sync("config.yml", OVERWRITE)
     assert "Waived in advance" not in read_guards(site)
+
+
+# A second plan of the same pass
+
+
+def edit_before_commit(site: Installation, monkeypatch: pytest.MonkeyPatch, name: str, description: str) -> None:
+    """Let a person edit a tag between the next plan and its commit, which makes that plan stale."""
+    commit_plan = passes.commit_plan
+
+    async def commit_after_edit(*arguments: Any, **options: Any) -> Any:
+        monkeypatch.setattr(passes, "commit_plan", commit_plan)
+        site.edit(name, description)
+        return await commit_plan(*arguments, **options)
+
+    monkeypatch.setattr(passes, "commit_plan", commit_after_edit)
+
+
+@pytest.mark.parametrize("name", ["a", "b", "c"], ids=["edited again", "updated", "deleted"])
+async def test_second_plan_asks_about_an_edit_that_was_made_meanwhile(
+    site: Installation, monkeypatch: pytest.MonkeyPatch, name: str
+) -> None:
+    write(site, a="old", b="old", c="old")
+    await site.app.sync("config.yml")
+    site.edit("a", "typed")
+    write(site, a="old", b="new")
+    edit_before_commit(site, monkeypatch, name, "typed meanwhile")
+
+    result = await site.app.sync("config.yml", OVERWRITE)
+
+    assert result.exit_code is ExitCode.APPROVAL_MISSING
+    assert site.read()[name] == "typed meanwhile"
+
+
+async def test_second_plan_keeps_the_answer_if_there_is_no_new_edit(
+    site: Installation, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    write(site, a="old", b="old", c="old")
+    await site.app.sync("config.yml")
+    for name in "abc":
+        site.edit(name, "typed")
+    write(site, a="old", b="new")
+    edit_before_commit(site, monkeypatch, "b", "old")  # The person takes one edit back.
+
+    result = await site.app.sync("config.yml", OVERWRITE)
+
+    assert [run.state for run in result.earlier_runs] == ["refused"]
+    assert site.read() == {"a": "old", "b": "new"}
