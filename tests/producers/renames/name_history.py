@@ -8,6 +8,8 @@ whatever it is called. The checks have no model of the matcher:
 * No sync creates a second object for a switch.
 * No sync fails, whatever has been rejected.
 * Once every rejection is lifted and every request is approved, each row has an object with its values.
+* After that, a new switch at another site gets the name of a retired one. It gets an object of its own, without a
+  question, once a person has renamed the old one.
 
 A switch without a serial number is never replaced in the sheet alone, because nothing would show that.
 """
@@ -36,6 +38,8 @@ class Switch:
     name: str
     serial: str
     note: str
+    site: str = "ams"
+    is_retired: bool = False
 
     @property
     def port_note(self) -> str:
@@ -167,8 +171,9 @@ class NameHistory:
 
     async def sync(self) -> None:
         """Sync the sheets, and check the result."""
-        devices = [f"{row.number},{row.name},{row.note},{row.serial},ams\n" for row in self.switches]
-        ports = [f"{row.name},eth0,{row.port_note}\n" for row in self.switches]
+        rows = [switch for switch in self.switches if not switch.is_retired]
+        devices = [f"{row.number},{row.name},{row.note},{row.serial},{row.site}\n" for row in rows]
+        ports = [f"{row.name},eth0,{row.port_note}\n" for row in rows]
         self.sheets.files = {
             "devices": "id,name,note,serial,site\n" + "".join(devices),
             "ports": "device,name,note\n" + "".join(ports),
@@ -234,6 +239,26 @@ class NameHistory:
         found = {(device.name, device.note, device.port_note) for device in self._read_devices().values()}
         wanted = {(switch.name, switch.note, switch.port_note) for switch in self.switches}
         assert wanted - found == set(), "Approving everything has not brought these rows."
+
+    async def reuse_retired_name(self) -> None:
+        """Retire a switch of the settled history without a prune, and give its name to a new one at another site."""
+        with_serial = [switch for switch in self.switches if switch.serial]
+        if not with_serial:
+            return
+        self.options = KEEP
+        old = self.random.choice(with_serial)
+        old.is_retired = True
+        if not self.sheets.config["track_renames"]:  # Without ids, only a sync in between shows that the row is new.
+            await self.sync()
+        self._add_switch(old.name, needs_serial=True)
+        new = self.switches[-1]
+        new.site = "fra"
+        await self.sync()
+
+        [old_id] = [node_id for node_id, device in self._read_devices().items() if device.name == old.name]
+        self._set_name(old_id, self._invent_name())
+        await self.sync()
+        assert Device(new.name, new.serial, new.note, new.port_note) in self._read_devices().values()
 
     # Checks
 

@@ -27,4 +27,5 @@ async def test_no_object_receives_the_values_of_another_without_a_decision(
         while history.random.random() < 0.7 and await history.decide(chance_of_approval=0.4):
             pass
     await history.settle()
+    await history.reuse_retired_name()
     record_property("situations", dict(history.situations))
