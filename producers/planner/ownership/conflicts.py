@@ -206,8 +206,9 @@ def _skip_nulls_over_other_sources(context: PlanningContext, item: DesiredObject
             continue
         is_claimed = claims.is_claimed_by_others(node.id, name) or claims.get_other_peers(node.id, name)
         peer = node.one.get(name)
+        is_supplied = peer is not None and claims.has_other_link(node, name, peer)  # The field need not have an owner.
         is_protected = peer is not None and claims.has_protected_link(node, name, peer)
-        if is_claimed or is_protected:
+        if is_claimed or is_supplied or is_protected:
             item = _leave_unchanged(item, name)
     return item
 

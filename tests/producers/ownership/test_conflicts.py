@@ -160,6 +160,20 @@ async def test_both_ends_of_link_share_one_owner(lab: Lab) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("blank", [host(place=None), {"Campus": {"north": {"hosts": []}, "south": {"hosts": []}}}])
+async def test_mirror_leaves_a_link_that_another_source_supplies_but_does_not_own_yet(lab: Lab, blank) -> None:
+    mirror = {"on_drift": "overwrite"}
+    await lab.sync("a", host(place="north"), config=mirror)
+    await lab.sync("b", host(place="south"), config=mirror)
+    await lab.sync("a", host(place=None), config=mirror)
+    lab.edit("h", place=lab.find("south").id)
+
+    await lab.sync("c", blank, config=mirror)
+
+    assert lab.get_peers("h", "place") == {"south"}
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("is_moved_by_hand", [False, True])
 async def test_forced_request_lasts_until_the_source_gives_the_link_up(lab: Lab, is_moved_by_hand: bool) -> None:
     await lab.sync("a", host(place="north"))
