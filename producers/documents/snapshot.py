@@ -272,12 +272,14 @@ class _Entry(NamedTuple):
     Attributes:
         key: The fields of its ``matchOn``.
         secrets: The attributes that the line lacks, because they seem to hold a password.
+        needed_secrets: Those of them without which the object cannot be created, or told apart from another one.
     """
 
     table: _Table
     node: ObservedObject
     key: Sequence[str]
     secrets: Sequence[str]
+    needed_secrets: Sequence[str]
 
     def list_fields(self) -> set[str]:
         """Return all fields of the line."""
@@ -291,7 +293,8 @@ def _build_entry(table: _Table, node: ObservedObject, key: Sequence[str]) -> _En
         is_written = name in key or name not in node.inherited
         if is_written and holds_secret(node.attributes.get(name), name) and name not in find_default_key(table.kind):
             secrets.append(name)
-    return _Entry(table, node, [name for name in key if name not in secrets], secrets)
+    needed = [name for name in secrets if name in key or not table.kind.attributes[name].optional]
+    return _Entry(table, node, [name for name in key if name not in secrets], secrets, needed)
 
 
 def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict[str, _Entry]:
@@ -430,10 +433,16 @@ def _list_losses(tables: _Tables, names: Iterable[_Name]) -> list[str]:
 def _list_omitted_secrets(entries: Iterable[_Entry]) -> list[str]:
     """Return a description of each attribute that some entries lack, because it seems to hold a password."""
     counts: Counter[str] = Counter()
+    needed: set[str] = set()
     for entry in entries:
         if entry.table.is_chosen:
             counts.update(f"{entry.node.kind}.{name}" for name in entry.secrets)
-    return [
-        f"{path} of {format_count(count, 'object')} (it seems to hold a password)"
-        for path, count in sorted(counts.items())
-    ]
+            needed.update(f"{entry.node.kind}.{name}" for name in entry.needed_secrets)
+
+    descriptions = []
+    for path, count in sorted(counts.items()):
+        reason = "it seems to hold a password"
+        if path in needed:
+            reason += "; a restore needs this field, so remove the password in Infrahub and take a new snapshot"
+        descriptions.append(f"{path} of {format_count(count, 'object')} ({reason})")
+    return descriptions

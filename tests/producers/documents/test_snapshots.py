@@ -188,4 +188,5 @@ async def test_snapshot_does_not_match_objects_by_a_typed_password(pipeline: Pip
     pipeline.add("LabLogin", user="admin, password: Vx7-made-up-41")
     result = await snapshot(pipeline, "LabLogin")
     assert "vx7" not in result.text.lower()
+    assert any("a restore needs this field" in loss for loss in result.not_restorable)
     assert (await plan(pipeline, result.text)).counts["none"] == 1
