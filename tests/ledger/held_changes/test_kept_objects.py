@@ -73,15 +73,17 @@ async def test_kept_object_is_in_sync_until_the_rejection_is_lifted(net: Network
 
 
 @pytest.mark.parametrize("only", [(), ("spare",)], ids=["whole request", "picked out"])
-async def test_object_is_kept_although_its_request_also_had_a_suspected_rename(
+async def test_object_is_kept_while_a_suspected_rename_waits_in_another_request(
     net: Network, token: SecretStr, only: tuple[str, ...]
 ) -> None:
     net.config["track_renames"] = False
     await net.sync()
     net.rows["ip2"]["name"] = "IP2"
-    await drop_and_reject(net, token, "spare", only=only)
+    net.delete("spare", hold=False)
+    [delete_request] = (await net.sync()).other_requests
+    await net.app.reject(delete_request.run_id, reason="It is still there.", token=token, only=only)
     state, _ = await read_state(net)
-    assert state != "in_sync"
+    assert state == "waiting"
 
     net.rows["ip2"]["name"] = "ip2"
     await net.sync()

@@ -43,4 +43,6 @@ async def test_same_bay_blank_values_and_another_serial_number_are_no_evidence(s
     sheets.replace("old-", "new-")
     result = await sheets.sync()
 
-    assert get_labels(result).title.startswith("Rename old-renamed to new-renamed; delete")
+    assert get_labels(result).title == "Rename old-renamed to new-renamed"
+    [replacements] = result.other_requests
+    assert replacements.request_labels.title.startswith("Delete")
