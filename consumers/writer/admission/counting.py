@@ -57,7 +57,10 @@ def _collect_found_creates(admission: Admission) -> dict[str, str]:
     history = admission.history
     found = dict(admission.freshness.found_creates)
     for operation_id in history.adopted:
-        if node_id := history.node_ids.get(operation_id) or history.seen[operation_id].node_id:
+        node_id = history.node_ids.get(operation_id)
+        if not node_id:  # The write was never confirmed, but a later check may have seen its node.
+            node_id = history.seen[operation_id].node_id
+        if node_id:
             found[operation_id] = node_id
     return found
 

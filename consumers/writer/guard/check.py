@@ -36,7 +36,7 @@ class Allowance:
 
 
 @dataclass(frozen=True, slots=True)
-class _Write:
+class _ActualWrite:
     """What an operation would really do.
 
     Attributes:
@@ -126,7 +126,7 @@ class RuleGuard:
 
     # What would be written
 
-    async def _read_write(self, operation: PlannedOperation, peers: SentPeers) -> _Write:
+    async def _read_write(self, operation: PlannedOperation, peers: SentPeers) -> _ActualWrite:
         node_id = operation.destination_id or await self._find_target(operation, peers)
         is_existing = node_id is not None and node_id not in self.new_nodes
         values = self._select_protected_values(operation) if is_existing else {}
@@ -150,7 +150,7 @@ class RuleGuard:
         if node is not None and is_compared:
             values = {name: value for name, value in values.items() if self._differs(node, name, value, links)}
         copied = await self._read_copied_links(operation, peers) if node_id is None else []
-        return _Write(operation, node_id, values, links, peer_kinds, copied)
+        return _ActualWrite(operation, node_id, values, links, peer_kinds, copied)
 
     async def _read_copied_links(self, create: PlannedOperation, peers: SentPeers) -> list[CopiedLink]:
         if not self._may_copy_links(create):
@@ -205,7 +205,7 @@ class RuleGuard:
 
     # Whether that is allowed
 
-    def _check_scope(self, write: _Write) -> list[Finding]:
+    def _check_scope(self, write: _ActualWrite) -> list[Finding]:
         kind, scope = write.operation.kind, self._protections.scope
         uses = []
         for name, link in write.links.items():
@@ -217,7 +217,7 @@ class RuleGuard:
                 uses.append(KindUse.through_link(copy.peer.kind, copy.kind, copy.field))
         return scope.report(uses)
 
-    def _check_own_fields(self, write: _Write) -> Iterator[Finding]:
+    def _check_own_fields(self, write: _ActualWrite) -> Iterator[Finding]:
         if write.node_id is None:
             return
         node = PeerPointer(write.operation.kind, write.node_id)
@@ -228,7 +228,7 @@ class RuleGuard:
             for rule in self._protections.get_field_rules(node.kind, name):
                 yield from self._check_change(write.operation, rule, node, effects)
 
-    def _check_peers(self, write: _Write) -> Iterator[Finding]:
+    def _check_peers(self, write: _ActualWrite) -> Iterator[Finding]:
         for name, link in write.links.items():
             for peer_id in sorted(link.peer_ids):
                 if peer_id in self.new_nodes:
@@ -238,7 +238,7 @@ class RuleGuard:
                 for rule in self._protections.get_peer_rules(write.operation.kind, name, peer.kind):
                     yield from self._check_change(write.operation, rule, peer, effects)
 
-    def _check_copied_links(self, write: _Write) -> Iterator[Finding]:
+    def _check_copied_links(self, write: _ActualWrite) -> Iterator[Finding]:
         for copy in write.copied:
             if copy.peer.id not in self.new_nodes:
                 for rule in self._protections.get_peer_rules(copy.kind, copy.field, copy.peer.kind):
@@ -266,5 +266,5 @@ class RuleGuard:
         return error.findings[0]
 
 
-def _collect_added_peers(write: _Write) -> set[PeerPointer]:
+def _collect_added_peers(write: _ActualWrite) -> set[PeerPointer]:
     return {PeerPointer(write.peer_kinds[peer_id], peer_id) for link in write.links.values() for peer_id in link.added}
