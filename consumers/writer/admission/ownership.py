@@ -19,7 +19,7 @@ no owner, because each link in the list is claimed separately.
 import asyncio
 from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any, NamedTuple
 
 from consumers.writer.admission.effects import NodeField, PlanEffects
@@ -30,7 +30,7 @@ from ledger.core.schema import DestinationSchema
 from ledger.infrahub.cascades import Link, iter_links
 from ledger.infrahub.destination import OpenDestination
 from ledger.infrahub.nodes import NodeKey, PeerPointer
-from ledger.ownership.rules import ObjectOwnership, Ownership, find_source_blocking_unlink
+from ledger.ownership.rules import ObjectOwnership, Ownership, decide_conflict, find_source_blocking_unlink
 from ledger.plan.canonical import same_bytes
 from ledger.plan.claims import ClaimChange, OwnedValue
 from ledger.plan.describe import SecretFields, format_field, format_object
@@ -343,16 +343,32 @@ class _Rules:
         replaced = [end for end in ends if end.field in self._new_values]  # The single ends that get another peer.
         if any(self._has_owner(end.field) for end in replaced):
             return None  # ``_check_writes`` judges the new peer against that owner.
-        # A plan from another tool claims a link in the list that it writes, and leaves the single end unowned.
+        # A single end is unowned if the link is claimed only on its other end, as in a plan from another tool.
         for other in self._list_other_linking_sources(ends):
-            if not replaced:  # Precedence can give a link another peer, but cannot just remove it.
-                return other
-            if not any(self._precedence.outranks(self._source, other, end.kind, end.field.name) for end in replaced):
+            # Precedence and force can give a link another peer, but cannot just remove it.
+            if not any(self._may_take_unowned_end(end, other) for end in replaced):
                 return other
         if replaced:
             return None
         owned_ends = [(self._get_ownership(end.field.node), end.field.name, end.peer) for end in ends]
         return find_source_blocking_unlink(self._source, owned_ends)
+
+    def _may_take_unowned_end(self, end: _LinkEnd, supplier: str) -> bool:
+        """Return whether the source outranks the supplier of a link, or the review showed the takeover as forced."""
+        status = decide_conflict(self._precedence, end.kind, end.field.name, owner=supplier, source=self._source)
+        if status != "open":
+            return status == "prevails"
+        return self._forced_values.get(end.field) == OwnedValue(owner=supplier, value=end.peer)
+
+    @cached_property
+    def _forced_values(self) -> dict[NodeField, OwnedValue]:
+        """The value of another source that the review showed for each forced field."""
+        values = {}
+        for change in self._artifact.claims or ():
+            for name in change.forced:
+                if name in change.contested and name not in change.chosen:  # Nobody chooses in a field without owner.
+                    values[NodeField(self._effects.get_node(change.node), name)] = change.contested[name]
+        return values
 
     def _has_owner(self, written: NodeField) -> bool:
         state = self._get_ownership(written.node)

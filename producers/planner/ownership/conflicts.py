@@ -21,6 +21,7 @@ from collections.abc import Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from typing import Any, NamedTuple
 
+from ledger.ownership.rules import decide_conflict
 from ledger.plan.coverage import ConflictPeer, FieldConflict
 from ledger.plan.values import is_blank
 from producers.planner.extract.records import ObjectRef
@@ -37,7 +38,7 @@ class ConflictOutcome(NamedTuple):
     Attributes:
         objects: The objects with their conflicts, and without the values that have lost.
         forced: The fields that ``--force-conflicts`` or a person's choice takes over, by node.
-        lost_links: The ends on which each link has lost.
+        lost_links: The owned ends on which each link has lost.
     """
 
     objects: Mapping[ObjectId, DesiredObject]
@@ -53,12 +54,14 @@ class _Conflict(NamedTuple):
         peer: The peer in that field, or None if it is an attribute.
         end: The object and the field that another source owns, such as the ``site`` of that device.
         details: Both values, the owner and the result. The values of a link are node ids.
+        has_owner: False if the other source supplies the link only from its other end.
     """
 
     row_field: str
     peer: ObjectRef | None
     end: End
     details: FieldConflict
+    has_owner: bool = True
 
 
 def decide_conflicts(
@@ -77,7 +80,9 @@ def decide_conflicts(
                 owned_id, owned_field = conflict.end
                 forced[owned_id].add(owned_field)
             if conflict.details.is_lost and conflict.peer is not None:
-                lost_links[item.id, conflict.row_field, matches.get_id(conflict.peer)].add(conflict.end)
+                lost_ends = lost_links[item.id, conflict.row_field, matches.get_id(conflict.peer)]
+                if conflict.has_owner:  # A claim on a free end would own a value that the destination lacks.
+                    lost_ends.add(conflict.end)
         item = _attach_conflicts(context, matches, item, conflicts)
         item = _skip_nulls_over_other_sources(context, item)
         decided[item.id] = _skip_lost_values(item, conflicts, problems)
@@ -127,12 +132,16 @@ def _find_link_conflicts(
     object_id, name = row_end
     pointer = matches.get_pointer(peer)
     node_ids = object_id, pointer.id
-    if context.claims.shared.isdisjoint(node_ids) and context.claims.unstated_by_others.isdisjoint(node_ids):
+    claims = context.claims
+    is_shared = not claims.shared.isdisjoint(node_ids) or not claims.unstated_by_others.isdisjoint(node_ids)
+    if not is_shared and not _is_new_single_link(context, kind, row_end, pointer.id):
         return []
     conflicts = []
     for end, points_to in context.find_single_ends(kind, row_end, pointer).items():
         if details := _compare_with_owner(context, end, points_to):
             conflicts.append(_Conflict(name, peer, end, details))
+        elif details := _compare_with_supplier(context, end, points_to):
+            conflicts.append(_Conflict(name, peer, end, details, has_owner=False))
     lost = [conflict for conflict in conflicts if conflict.details.is_lost]
     if not lost:
         return conflicts
@@ -142,6 +151,37 @@ def _find_link_conflicts(
         if conflict.details.status == "chosen":
             lost.append(conflict._replace(details=conflict.details.model_copy(update={"status": "overruled"})))
     return lost
+
+
+def _is_new_single_link(context: PlanningContext, kind: str, row_end: End, peer_id: ObjectId) -> bool:
+    """Return whether a row gives a single end another peer. That can displace the link of a third, shared object."""
+    object_id, name = row_end
+    if context.schema.kinds[kind].relationships[name].cardinality != "one":
+        return False
+    node = context.destination.nodes.get(object_id)
+    present = None if node is None else node.one.get(name)
+    return present is None or present.id != peer_id
+
+
+def _compare_with_supplier(context: PlanningContext, end: End, peer_id: ObjectId) -> FieldConflict | None:
+    """Return the conflict on a single end that nobody owns, if another source supplies the link that it has now."""
+    object_id, name = end
+    node = context.destination.nodes.get(object_id)
+    present = None if node is None else node.one.get(name)
+    if node is None or present is None or present.id == peer_id:
+        return None
+    supplied = context.claims.find_supplier_of_unowned_end(object_id, name)
+    if supplied is None:
+        return None
+    status = decide_conflict(context.claims.precedence, node.kind, name, owner=supplied.owner, source=context.source)
+    is_forced = status == "open" and context.options.force_conflicts
+    return FieldConflict(
+        field=name,
+        value=peer_id,
+        owner=supplied.owner,
+        owner_value=supplied.value,
+        status="forced" if is_forced else status,
+    )
 
 
 def _compare_with_owner(context: PlanningContext, end: End, value: Any) -> FieldConflict | None:

@@ -203,6 +203,54 @@ async def test_lost_one_to_one_link_does_not_claim_its_free_end(lab: Lab) -> Non
     assert (lab.get_peers("y", "twin"), (await lab.get_state("z")).owners) == ({"x"}, {"name": "b"})
 
 
+async def leave_link_with_one_owned_end(lab: Lab) -> None:
+    """Source b supplies the link between z and w. It has inherited the end of z, and nobody owns the end of w."""
+    hosts = {"w": {}, "x": {}, "y": {}}
+    await lab.sync("a", {"Host": hosts | {"z": {"twin": "y"}}})
+    await lab.sync("b", {"Host": {"z": {"twin": "w"}}})
+    await lab.sync("a", {"Host": hosts | {"z": {"twin": "w"}}})
+    await lab.sync("a", {"Host": hosts | {"z": {"twin": None}}})
+    assert "twin" not in (await lab.get_state("w")).owners
+
+
+TAKERS = [{"w": {"twin": "x"}, "x": {"twin": None}}, {"w": {"twin": None}, "x": {"twin": "w"}}]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rows", TAKERS)
+async def test_unowned_end_of_another_sources_link_is_a_conflict(lab: Lab, rows: dict[str, Any]) -> None:
+    await leave_link_with_one_owned_end(lab)
+
+    run = await lab.sync("a", {"Host": rows | {"y": {"note": "new"}, "z": {"twin": None}}})
+
+    assert run.conflicts == {"open": 1}
+    assert lab.get_peers("w", "twin") == {"z"}
+    assert "twin" not in (await lab.get_state("w")).owners
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("rows", TAKERS)
+async def test_force_takes_the_unowned_end_of_another_sources_link(lab: Lab, rows: dict[str, Any]) -> None:
+    await leave_link_with_one_owned_end(lab)
+
+    run = await lab.sync("a", {"Host": rows | {"y": {}, "z": {"twin": None}}}, force_conflicts=True)
+
+    assert [(item["owner"], item["status"]) for item in review(run)["conflicts"]] == [("b", "forced")]
+    assert lab.get_peers("w", "twin") == {"x"}
+    assert (await lab.sync("b", {"Host": {"z": {"twin": "w"}}})).conflicts == {"open": 1}
+
+
+@pytest.mark.slow
+async def test_force_on_an_unowned_end_is_refused_if_the_review_hides_it(lab: Lab) -> None:
+    await leave_link_with_one_owned_end(lab)
+
+    with mock.patch("producers.planner.ownership.claims._ChangeBuilder._find_contested", return_value={}):
+        run = await lab.plan("a", {"Host": TAKERS[0] | {"y": {}, "z": {"twin": None}}}, force_conflicts=True)
+
+    assert await lab.apply(run) is ExitCode.STALE
+    assert lab.get_peers("w", "twin") == {"z"}
+
+
 @pytest.mark.slow
 async def test_forced_one_to_one_link_unlinks_previous_peer(lab: Lab) -> None:
     first: Inventory = {"Host": {"x": {"twin": "y"}, "y": {}}}
