@@ -8,7 +8,7 @@ source has 40 switches:
 * If it prunes at least five of them and over a tenth, the export may be cut off. Only the deletes wait. A switch with
   48 ports is one retirement, so the parts that go with it do not count towards this limit. Nor do replaced objects.
 
-A sheet of switches may only mention its sites (see ``match.mentions``). To move the only site, or to give every switch
+A sheet of switches may only mention its sites (see ``guards.mentions``). To move the only site, or to give every switch
 a new model, then loses all objects of a kind although no row is missing. Such a loss counts only from five objects.
 
 A loss can be spread over several syncs. Earlier losses that await a decision are still part of the plan, so they are
@@ -27,9 +27,9 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject, collect_removed
-from producers.planner.match.mentions import is_only_mentioned
+from producers.planner.guards.mass_loss import MIN_MASS_LOSS
+from producers.planner.guards.mentions import is_only_mentioned
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
-from producers.planner.triage.mass_loss import MIN_MASS_LOSS
 from producers.planner.triage.wanted import WantedPlan
 
 

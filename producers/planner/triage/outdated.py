@@ -7,8 +7,8 @@ from ledger.lifecycle.held_changes import HeldChange
 from ledger.plan.canonical import same_bytes
 from ledger.plan.changes import Change
 from ledger.plan.holds import HOLD_CAUSES
+from producers.planner.guards.entered_values import takes_unreviewed_values
 from producers.planner.triage.earlier_changes import EarlierChanges
-from producers.planner.triage.entered_values import takes_unreviewed_values
 from producers.planner.triage.holds import find_holds
 from producers.planner.triage.selection import Selection
 from producers.planner.triage.wanted import WantedPlan

@@ -16,11 +16,11 @@ from ledger.plan.claims import FoundValues
 from ledger.plan.ids import NodeId, get_node_target
 from ledger.plan.model import collect_removed
 from producers.planner.extract.records import NodeRecord
+from producers.planner.guards.source_faults import build_repair_hold
 from producers.planner.match.row_ids import restate_claim
 from producers.planner.model import PlanningContext
 from producers.planner.ownership.drift import collect_mapped_fields
 from producers.planner.ownership.edits import EditFinder
-from producers.planner.triage.guards import build_repair_hold
 from producers.planner.triage.proposals import QueueReport
 from producers.planner.triage.wanted import WantedPlan
 from producers.planner.typed_secrets import is_typed_secret

@@ -9,7 +9,7 @@ import pytest
 from producers.config.model import LoadedConfiguration
 from producers.config_loader import load_configuration
 from producers.planner.extract.mapping import compile_mapping
-from producers.planner.triage.fingerprints import compute_fingerprints
+from producers.planner.guards.fingerprints import compute_fingerprints
 from producers.sources.context import SourceContext
 from producers.sources.rest import NetBoxSource
 from tests.support.fakes.reader import real_schema

@@ -4,8 +4,8 @@ Suppose that a person has rejected a new serial for device sw1, and that the sou
 too. The planner's final stage, triage, can only skip an update as a whole, which would also skip the description. This
 module therefore removes the serial from the update before triage runs.
 
-Despite its package, the module runs inside the planner's loop: ``pipeline`` calls it after ownership and manual edits
-are resolved, and then compares the remaining values with Infrahub again.
+It runs inside the planner's loop: ``pipeline`` calls it after ownership and manual edits are resolved, and then
+compares the remaining values with Infrahub again.
 
 A rejected value stays in the update in these cases:
 

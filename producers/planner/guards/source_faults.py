@@ -3,7 +3,7 @@
 Each such check is called a *guard*. A guard compares the plan with the ledger's records, and keeps no state of its own.
 
 The guards in this module, ``mass_deletes``, ``mass_loss`` and ``entered_values`` check a finished plan. The guards in
-``match.similar_keys``, ``match.renames`` and ``match.suspected_renames`` run earlier. They check new keys while rows
+``guards.similar_keys``, ``match.renames`` and ``match.suspected_renames`` run earlier. They check new keys while rows
 are being matched to Infrahub objects.
 """
 
@@ -13,8 +13,8 @@ from ledger.core.text import format_sources
 from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
+from producers.planner.guards.fingerprints import can_hide_kind, describe_changed_settings
 from producers.planner.model import PlanningContext
-from producers.planner.triage.fingerprints import can_hide_kind, describe_changed_settings
 
 
 def find_guard_holds(context: PlanningContext, content: PlanContent) -> list[tuple[TargetId, Hold]]:
