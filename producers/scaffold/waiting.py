@@ -30,7 +30,7 @@ class WaitingObjects(NamedTuple):
 
 def find_waiting_objects(context: PlanningContext, computed: ComputedPlan) -> WaitingObjects:
     """Return the creates that wait because a name or a match is in doubt. Approval rules are not considered."""
-    if not computed.holds.writes and not computed.matches.doubts:
+    if not computed.flags.by_row and not computed.matches.doubts:
         return WaitingObjects()
     content = record_dependencies(context, computed)
     doubts = find_doubts(context, computed, content)

@@ -13,19 +13,19 @@ can happen if its create has timed out, and the object then exists. A revert doe
 
 from collections.abc import Iterator
 
-from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from producers.planner.deletes.screening import is_adopted
-from producers.planner.model import PlanningContext
+from producers.planner.flags import Flag
+from producers.planner.guards.stages import FinishedPlan
 
 _ADOPTED = Hold(cause="unconfirmed_delete", reason="it deletes objects that apply-ledger did not create")
 
 
-def hold_adopted_deletes(context: PlanningContext, content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:
+def hold_adopted_deletes(plan: FinishedPlan) -> Iterator[Flag[TargetId]]:
     """Hold each delete that has an adopted node in its cascade, if the options ask for that."""
-    if not context.options.hold_adopted:
+    if not plan.context.options.hold_adopted:
         return
-    for delete in content.deletes:
-        if any(is_adopted(context, member.id) for member in delete.cascade or ()):
-            yield delete.target, _ADOPTED
+    for delete in plan.content.deletes:
+        if any(is_adopted(plan.context, member.id) for member in delete.cascade or ()):
+            yield Flag(delete.target, _ADOPTED)

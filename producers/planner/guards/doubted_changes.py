@@ -20,6 +20,8 @@ from ledger.plan.changes import Change, PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.report import MAX_EXAMPLES
+from producers.planner.flags import Flag
+from producers.planner.guards.stages import FinishedPlan
 from producers.planner.model import ComputedPlan, Dependency, Doubt, Draft, PlanningContext
 
 _ANSWERS = (
@@ -56,10 +58,13 @@ def iter_doubt_dependencies(
                 yield Dependency(dependent, row)
 
 
-def hold_doubted_changes(
-    context: PlanningContext, computed: ComputedPlan, content: PlanContent
-) -> list[tuple[TargetId, Hold]]:
-    """Return one hold for the questions of all doubts. ``content`` must have all changes of the ``computed`` plan."""
+def hold_doubted_changes(plan: FinishedPlan) -> list[Flag[TargetId]]:
+    """Hold the questions of all doubts, even if triage skips some of their changes."""
+    return flag_questions(plan.context, plan.computed, plan.wanted)
+
+
+def flag_questions(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> list[Flag[TargetId]]:
+    """Return flags with one hold for all doubts. ``content`` must have all changes of the ``computed`` plan."""
     groups = [group for group in _group_changes(context, computed, content) if group.question]
     if not groups:
         return []
@@ -69,7 +74,7 @@ def hold_doubted_changes(
         sentences.append(f"The changes list {format_count(len(groups) - MAX_EXAMPLES, 'more case')}")
     hold = Hold(cause="doubted_match", reason=join_reasons([*sentences, *_ANSWERS]))
     targets = dict.fromkeys(target for group in groups for target in group.question)
-    return [(target, hold) for target in targets]
+    return [Flag(target, hold) for target in targets]
 
 
 def _group_changes(context: PlanningContext, computed: ComputedPlan, content: PlanContent) -> list[_DoubtedChanges]:

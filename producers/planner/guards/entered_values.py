@@ -12,7 +12,7 @@ every object that they touch to one.
 :func:`mark_entered_values` records the entered fields on the line of each delete, where the review finds them.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from ledger.infrahub.cascades import Link, iter_links
@@ -24,23 +24,21 @@ from ledger.ownership.origins import PASSWORD, Evidence, Origin, find_origin
 from ledger.ownership.releases import subtract_values
 from ledger.ownership.retired_documents import collect_retired_values
 from ledger.plan.canonical import same_bytes
-from ledger.plan.changes import Change, PlanContent
+from ledger.plan.changes import Change
 from ledger.plan.claims import Claim
 from ledger.plan.coverage import CoverageLine, EnteredFields
 from ledger.plan.derived import omit_derived
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import PlannedOperation, RemovedObject
+from producers.planner.flags import Flag
+from producers.planner.guards.stages import FinishedPlan
 from producers.planner.model import ComputedPlan, PlanningContext
 from producers.planner.ownership.kept_edits import list_kept_fields
 from producers.planner.ownership.origins import collect_evidence
 from producers.planner.request import ProgressReporter
 
 _HOLD = Hold(cause="unconfirmed_delete", reason="it deletes values that were entered in Infrahub")
-_WAIVED_HOLD = Hold(cause="manual_edit", reason=_HOLD.reason)
-"""The cause of a waived hold tells auditors which option was given."""
-
-_Holds = list[tuple[TargetId, Hold]]
 
 
 async def mark_entered_values(
@@ -70,20 +68,15 @@ async def mark_entered_values(
     return marked
 
 
-def hold_entered_values(context: PlanningContext, content: PlanContent) -> tuple[_Holds, _Holds]:
-    """Return the holds on the deletes that :func:`mark_entered_values` has marked: those in force, and those waived."""
-    decisions = context.ledger.decisions
+def hold_entered_values(plan: FinishedPlan) -> Iterator[Flag[TargetId]]:
+    """Hold the deletes that :func:`mark_entered_values` has marked."""
+    decisions = plan.context.ledger.decisions
     kept_fields = list_kept_fields([*decisions.rejected, *decisions.kept_by_others])
-    in_force, waived = [], []
-    for change in content.changes:
+    for change in plan.content.changes:
         if change.line is None or not change.line.entered:
             continue
         fields = [(node_id, name) for node_id, names in change.line.entered.items() for name in names]
-        if context.options.overwrite_edits and kept_fields.isdisjoint(fields):
-            waived.append((change.target, _WAIVED_HOLD))
-        else:
-            in_force.append((change.target, _HOLD))
-    return in_force, waived
+        yield Flag(change.target, _HOLD, is_waivable=kept_fields.isdisjoint(fields))
 
 
 def takes_unreviewed_values(delete: Change, reviewed: Change) -> bool:

@@ -26,6 +26,8 @@ from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.values import same_value
 from producers.planner.extract.records import NodeRecord
+from producers.planner.flags import Flag
+from producers.planner.guards.stages import FinishedPlan
 from producers.planner.model import ComputedPlan, Draft, PlanningContext
 
 
@@ -59,14 +61,14 @@ def _mark_line(line: CoverageLine, fields_by_run: dict[str, list[str]]) -> Cover
     return marked.model_copy(update={"reason": join_reasons(notes)})
 
 
-def hold_reverted_changes(content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:
+def hold_reverted_changes(plan: FinishedPlan) -> Iterator[Flag[TargetId]]:
     """Hold the changes that :func:`mark_reverted_changes` has marked."""
-    for change in content.writes:
+    for change in plan.content.writes:
         if change.line is None:
             continue
         for run_id in sorted(change.line.reverted):
             reason = f"it repeats changes of run {run_id} that were reverted. Correcting the source ends the request"
-            yield change.target, Hold(cause="reverted_change", reason=reason)
+            yield Flag(change.target, Hold(cause="reverted_change", reason=reason))
 
 
 class _RevertedWrites:

@@ -30,8 +30,11 @@ from ledger.plan.holds import Hold
 from ledger.plan.model import NODE_ID
 from ledger.plan.report import MAX_EXAMPLES
 from producers.planner.extract.records import NodeRecord, ObjectRef
+from producers.planner.flags import Flag, PlannedSubject
+from producers.planner.guards.children import flag_deletes_with_children
+from producers.planner.guards.stages import MatchedRows
 from producers.planner.match.row_keys import RowKeys
-from producers.planner.model import Matches, PlanningContext, Row, StageHolds
+from producers.planner.model import Matches, PlanningContext, Row
 
 _ANSWERS = (
     "Confirming treats them as different objects, and rejecting keeps the new name out of Infrahub. "
@@ -64,19 +67,17 @@ class _Pair(NamedTuple):
         return normalise_key(self.key) == normalise_key(self.other.key)
 
 
-def hold_similar_keys(context: PlanningContext, matches: Matches, mentions: Mapping[ObjectRef, int]) -> StageHolds:
-    """Hold each create or rename whose key looks like another, and the delete of that other node.
-
-    ``mentions`` has the number of rows that mention each object without a row of its own.
-    """
+def hold_similar_keys(rows: MatchedRows) -> list[Flag[PlannedSubject]]:
+    """Hold each create or rename whose key looks like another, and the delete of that other node."""
+    context, matches = rows.context, rows.matches
     rows_by_kind: dict[str, list[Row]] = defaultdict(list)
     for row in matches.rows:
         if _may_have_new_key(context, matches, row):
             rows_by_kind[row.kind].append(row)
 
     writes, deletes = {}, {}
-    for kind, rows in rows_by_kind.items():
-        search = _KindSearch(context, matches, kind, rows, mentions)
+    for kind, new_rows in rows_by_kind.items():
+        search = _KindSearch(context, matches, kind, new_rows, rows.mentions)
         if pasted := list(search.iter_invisible_renames()):
             hold = Hold(cause="similar_key", reason=_explain_invisible_renames(pasted), kind=kind)
             writes.update({row.record: hold for row in pasted})
@@ -88,7 +89,8 @@ def hold_similar_keys(context: PlanningContext, matches: Matches, mentions: Mapp
             writes[pair.row.record] = hold
             if pair.other.node is not None and pair.other.row is None:
                 deletes[pair.other.node.id] = hold
-    return StageHolds.build(writes, deletes)
+    flags: list[Flag[PlannedSubject]] = [Flag(record, hold) for record, hold in writes.items()]
+    return flags + flag_deletes_with_children(matches, deletes)
 
 
 def _may_have_new_key(context: PlanningContext, matches: Matches, row: Row) -> bool:

@@ -10,10 +10,13 @@ Both the device ``Total`` and the site ``1`` wait.
 """
 
 import re
+from collections.abc import Iterator
 
 from ledger.infrahub.look_alikes import normalise_appearance
 from ledger.plan.holds import Hold
-from producers.planner.model import Matches, Row, StageHolds
+from producers.planner.flags import Flag, PlannedSubject
+from producers.planner.guards.stages import MatchedRows
+from producers.planner.model import Row
 
 _LABEL = re.compile(
     r"""
@@ -26,8 +29,9 @@ _LABEL = re.compile(
 )
 
 
-def hold_totals(matches: Matches) -> StageHolds:
+def hold_totals(rows: MatchedRows) -> Iterator[Flag[PlannedSubject]]:
     """Hold every create that comes from a sheet's row in which a new object is called "Total" or the like."""
+    matches = rows.matches
     new_rows = [row for row in matches.rows if row.record.sheet_row is not None and matches.get_node(row) is None]
     holds_by_position = {}
     for row in filter(_is_named_like_a_total, new_rows):
@@ -37,13 +41,10 @@ def hold_totals(matches: Matches) -> StageHolds:
         )
         holds_by_position[row.record.position] = Hold(cause="similar_key", reason=reason, kind=row.kind)
     if not holds_by_position:
-        return StageHolds()
-
-    writes = {}
+        return
     for row in new_rows:
         if hold := holds_by_position.get(row.record.position):
-            writes[row.record] = hold
-    return StageHolds.build(writes)
+            yield Flag(row.record, hold)
 
 
 def _is_named_like_a_total(row: Row) -> bool:

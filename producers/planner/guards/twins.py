@@ -16,7 +16,6 @@ If the same plan deletes the twin, nobody is asked. The create then only waits f
 
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import cache
 
 from ledger.core.schema import find_default_key
@@ -27,44 +26,56 @@ from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from ledger.plan.report import MAX_EXAMPLES
 from producers.planner.extract.records import NodeRecord
-from producers.planner.model import ComputedPlan, Dependency, Draft, Matches, PlanningContext, StageHolds
+from producers.planner.flags import Flag, PlannedSubject
+from producers.planner.guards.stages import FinalOperations
+from producers.planner.model import ComputedPlan, Dependency, Draft, Matches, PlanningContext
 
 _CABLE_ENDS = 2
 
 
-def hold_twins(context: PlanningContext, computed: ComputedPlan) -> ComputedPlan:
-    """Return a plan in which each create that has a twin is held, or waits for the delete of that twin."""
-    if context.is_revert:  # It only restores objects that Infrahub has had.
-        return computed
-    removed = collect_removed(computed.operations)
-    holds, dependencies = {}, []
+def hold_twins(operations: FinalOperations) -> Iterator[Flag[PlannedSubject]]:
+    """Hold each create whose twin stays."""
+    context, computed = operations.context, operations.computed
     for kind, creates in _group_keyless_creates(context, computed.drafts).items():
-        fields = Composition(context.schema).list_shared_ends(kind)
-        staying: dict[str, NodeRecord] = {}  # One twin for each port is enough, so that a busy port stays cheap.
-        deleted: dict[str, NodeRecord] = {}
-        for port_id, node in _iter_occupied_ports(context, computed.matches, kind, fields):
-            twins = deleted if node.id in removed else staying
-            twins.setdefault(port_id, node)
-
+        twins = _index_twins(context, computed, kind, are_deleted=False)
         pairs = []
-        for draft, ports in _iter_new_ports(context, creates, fields):
-            for port_id in deleted.keys() & ports:
-                dependencies.append(Dependency(draft.operation.target, TargetId(deleted[port_id].id)))
-            if shared := [port_id for port_id in ports if port_id in staying]:
+        for draft, ports in _iter_new_ports(context, kind, creates):
+            if shared := [port_id for port_id in ports if port_id in twins]:
                 pairs.append((draft, shared[0]))
         if pairs:
-            hold = Hold(cause="similar_key", reason=_describe(context, kind, pairs, staying), kind=kind)
-            holds.update({draft.record: hold for draft, _ in pairs})
-    if not holds and not dependencies:
-        return computed
-    return replace(
-        computed,
-        holds=computed.holds.merge(StageHolds.build(writes=holds)),
-        dependencies=[*computed.dependencies, *dependencies],
-    )
+            hold = Hold(cause="similar_key", reason=_describe(context, kind, pairs, twins), kind=kind)
+            for draft, _ in pairs:
+                yield Flag(draft.record, hold)
+
+
+def iter_twin_dependencies(context: PlanningContext, computed: ComputedPlan) -> Iterator[Dependency]:
+    """Yield the dependency of each create on the deletes of its twins."""
+    if not any(operation.cascade for operation in computed.operations):
+        return
+    for kind, creates in _group_keyless_creates(context, computed.drafts).items():
+        twins = _index_twins(context, computed, kind, are_deleted=True)
+        for draft, ports in _iter_new_ports(context, kind, creates):
+            for port_id in twins.keys() & ports:
+                yield Dependency(draft.operation.target, TargetId(twins[port_id].id))
+
+
+def _index_twins(
+    context: PlanningContext, computed: ComputedPlan, kind: str, *, are_deleted: bool
+) -> dict[str, NodeRecord]:
+    """Return by port id either the twins that the plan deletes, or those that stay."""
+    removed = collect_removed(computed.operations)
+    twins: dict[str, NodeRecord] = {}
+    for port_id, node in _iter_occupied_ports(context, computed.matches, kind):
+        is_deleted = node.id in removed
+        if is_deleted == are_deleted:
+            twins.setdefault(port_id, node)  # One twin for each port is enough, so that a busy port stays cheap.
+    return twins
 
 
 def _group_keyless_creates(context: PlanningContext, drafts: Sequence[Draft]) -> Mapping[str, Sequence[Draft]]:
+    if context.is_revert:  # It only restores objects that Infrahub has had.
+        return {}
+
     @cache
     def has_key(kind: str) -> bool:
         return bool(find_default_key(context.schema.kinds[kind]))
@@ -76,11 +87,10 @@ def _group_keyless_creates(context: PlanningContext, drafts: Sequence[Draft]) ->
     return creates
 
 
-def _iter_new_ports(
-    context: PlanningContext, creates: Sequence[Draft], fields: Sequence[str]
-) -> Iterator[tuple[Draft, list[str]]]:
+def _iter_new_ports(context: PlanningContext, kind: str, creates: Sequence[Draft]) -> Iterator[tuple[Draft, list[str]]]:
     """Yield each create that connects ports, with the ids of those ports."""
     composition = Composition(context.schema)
+    fields = composition.list_shared_ends(kind)
     for draft in creates:
         ends = [peer for name in fields for peer in draft.links.get(name, ())]
         # If the peers are no components, only their number tells the ends of a cable from a list of tags.
@@ -88,10 +98,9 @@ def _iter_new_ports(
             yield draft, [peer.id for peer in ends]
 
 
-def _iter_occupied_ports(
-    context: PlanningContext, matches: Matches, kind: str, fields: Sequence[str]
-) -> Iterator[tuple[str, NodeRecord]]:
+def _iter_occupied_ports(context: PlanningContext, matches: Matches, kind: str) -> Iterator[tuple[str, NodeRecord]]:
     """Yield each port of the nodes that can be twins, with that node."""
+    fields = Composition(context.schema).list_shared_ends(kind)
     if not fields:
         return
     claims = context.claims

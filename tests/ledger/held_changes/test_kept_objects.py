@@ -624,7 +624,7 @@ async def test_forged_relations_free_no_object_of_a_rejected_request(
 
     monkeypatch.setattr("producers.planner.decisions.Decisions.list_forbidden_changes", lambda _: [])
     monkeypatch.setattr("producers.planner.triage.division.collect_earlier_changes", lambda _: EarlierChanges())
-    monkeypatch.setattr("producers.planner.triage.holds.match_undecided", lambda *_: {})
+    monkeypatch.setattr("producers.planner.guards.approval_rules.match_undecided", lambda *_: {})
     net.cli.declare('require_approval = "never"')
     async with Context.open(load_settings()) as without_rules:
         net.app = Application(without_rules)

@@ -7,8 +7,8 @@ match is in doubt if:
 * only the name ties the row to its object, and another object has the row's serial number;
 * only the name ties the row to the object of an earlier row, of another source or of an unreadable row, and both the
   serial number and a link, such as the site, differ; or
-* only the id ties the row to its object, because the name and the serial number both differ. ``renames`` holds that
-  like any rename by a reassigned id.
+* only the id ties the row to its object, because the name and the serial number both differ. ``reassigned_ids`` holds
+  that like any rename by a reassigned id.
 """
 
 from collections import defaultdict
@@ -17,7 +17,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from ledger.plan.describe import format_object
 from ledger.plan.serials import have_different_serials, have_same_serial, read_serial, read_serials
 from producers.planner.extract.records import NodeRecord
-from producers.planner.match.retired import RetiredHardware
+from producers.planner.guards.retired import RetiredHardware
 from producers.planner.model import Doubt, Matches, PlanningContext, Row
 
 
@@ -128,7 +128,7 @@ def _are_told_apart(context: PlanningContext, matches: Matches, row: Row, holder
 
 
 def _is_asked_elsewhere(matches: Matches, row: Row, holder: NodeRecord) -> bool:
-    """Return whether the holder is the row's earlier object, which ``suspected_renames`` or ``reused_names`` judges."""
+    """Return whether the holder is the row's earlier object. ``suspected_renames`` or ``copied_values`` judges it."""
     is_predecessor = holder.id in matches.predecessors.get(row.record, ())
     return is_predecessor or matches.former_nodes.get(matches.get_id(row.ref)) is holder
 

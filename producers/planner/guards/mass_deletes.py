@@ -1,6 +1,6 @@
 """Hold the changes of a plan in which a source loses too many objects of one kind (ADR 0035).
 
-Such a loss usually means that the export is faulty. ``mass_loss`` defines when an object is *lost*. Suppose that a
+Such a loss usually means that the export is faulty. ``losses`` defines when an object is *lost*. Suppose that a
 source has 40 switches:
 
 * If it loses over half of them, the export may be the wrong one. The deletes and releases wait. So do its new switches,
@@ -27,23 +27,24 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import RemovedObject, collect_removed
-from producers.planner.guards.mass_loss import MIN_MASS_LOSS
+from producers.planner.flags import Flag
+from producers.planner.guards.losses import MIN_MASS_LOSS
 from producers.planner.guards.mentions import is_only_mentioned
+from producers.planner.guards.stages import FinishedPlan
 from producers.planner.model import ComputedPlan, Matches, PlanningContext
-from producers.planner.triage.wanted import WantedPlan
 
 
-def hold_mass_deletes(wanted: WantedPlan, content: PlanContent) -> list[tuple[TargetId, Hold]]:
-    """Hold the changes of ``content`` that contribute to the loss of too many objects."""
-    losing_changes, planned = _collect_lost_objects(wanted, content)
+def hold_mass_deletes(plan: FinishedPlan) -> list[Flag[TargetId]]:
+    """Hold the changes that contribute to the loss of too many objects."""
+    losing_changes, planned = _collect_lost_objects(plan)
     if not planned:
         return []
-    context, computed = wanted.context, wanted.computed
-    expected_back = _find_objects_expected_back(wanted)
+    context, computed, content = plan.context, plan.computed, plan.content
+    expected_back = _find_objects_expected_back(plan)
     pruned_kinds = _find_pruned_kinds(context, computed, content)
-    retirements = _find_retirements(wanted)
+    retirements = _find_retirements(plan)
 
-    holds = []
+    flags = []
     for kind, node_ids in planned.items():
         missing = node_ids | expected_back[kind] if kind in pruned_kinds else node_ids
         lost = missing | _find_earlier_drops(context, computed, kind)
@@ -62,54 +63,52 @@ def hold_mass_deletes(wanted: WantedPlan, content: PlanContent) -> list[tuple[Ta
         else:
             continue
         hold = Hold(cause="mass_delete", reason=_describe_lost_objects(kind, count, total), kind=kind)
-        holds += [(target, hold) for target in targets]
-    return holds
+        flags += [Flag(target, hold) for target in targets]
+    return flags
 
 
-def _collect_lost_objects(
-    wanted: WantedPlan, content: PlanContent
-) -> tuple[Mapping[str, Set[TargetId]], Mapping[str, Set[str]]]:
+def _collect_lost_objects(plan: FinishedPlan) -> tuple[Mapping[str, Set[TargetId]], Mapping[str, Set[str]]]:
     """Return by kind the changes that lose objects, and those of the objects that no person has chosen to keep."""
     changes: dict[str, set[TargetId]] = defaultdict(set)
     node_ids: dict[str, set[str]] = defaultdict(set)
-    for change in content.changes:
-        for loss in wanted.losses.get(change.target, ()):
+    for change in plan.content.changes:
+        for loss in plan.losses.get(change.target, ()):
             if loss.field is not None:
                 continue
             changes[loss.kind].add(change.target)
-            if loss.node_id not in wanted.kept.accepted:
+            if loss.node_id not in plan.kept.accepted:
                 node_ids[loss.kind].add(loss.node_id)
     return changes, node_ids
 
 
-def _find_objects_expected_back(wanted: WantedPlan) -> Mapping[str, Set[str]]:
+def _find_objects_expected_back(plan: FinishedPlan) -> Mapping[str, Set[str]]:
     """Return by kind the objects that are still missing, although their mass delete or mass release was rejected."""
-    rejected = set(wanted.kept.objects).difference(wanted.kept.accepted)
-    for claim in wanted.context.ledger.decisions.rejected_claims:
+    rejected = set(plan.kept.objects).difference(plan.kept.accepted)
+    for claim in plan.context.ledger.decisions.rejected_claims:
         if claim.is_release and claim.approval.doubts_source:
             rejected.add(claim.target)
     by_kind: dict[str, set[str]] = defaultdict(set)
-    for losses in wanted.losses.values():
+    for losses in plan.losses.values():
         for loss in losses:
             if loss.field is None and loss.node_id in rejected:
                 by_kind[loss.kind].add(loss.node_id)
     return by_kind
 
 
-def _find_retirements(wanted: WantedPlan) -> set[str]:
+def _find_retirements(plan: FinishedPlan) -> set[str]:
     """Return the nodes that count towards the tenth, if they are lost. A rejected release stands for its delete."""
-    context = wanted.context
+    context = plan.context
     if not context.is_sync:  # To remove entries from a document is an ordinary edit.
         return set()
     composition = Composition(context.schema)
-    deletes = wanted.content.deletes
+    deletes = plan.wanted.deletes
     removed = collect_removed(deletes)
     node_ids: set[str] = {claim.target for claim in context.ledger.decisions.rejected_claims if claim.is_release}
     node_ids.difference_update(removed)
     for delete in deletes:
         if not _goes_with_whole(composition, removed[delete.target], removed):
             node_ids.add(delete.target)
-    return node_ids - wanted.computed.replaced - context.ledger.releases.approved
+    return node_ids - plan.computed.replaced - context.ledger.releases.approved
 
 
 def _goes_with_whole(composition: Composition, item: RemovedObject, removed: Container[str]) -> bool:

@@ -17,30 +17,30 @@ from collections.abc import Iterator
 
 from ledger.infrahub.composition import Composition
 from ledger.lifecycle.approval_rules import get_exempt_kinds, is_exempt_delete
-from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from ledger.plan.ids import TargetId
 from ledger.plan.model import collect_removed
 from producers.planner.deletes.containment import iter_containers
 from producers.planner.deletes.screening import is_protected_as_adopted
 from producers.planner.deletes.unlinks import DroppedNodes, find_doubted_nodes
-from producers.planner.triage.wanted import WantedPlan
+from producers.planner.flags import Flag
+from producers.planner.guards.stages import FinishedPlan
 
 _PART_OF_DROPPED = Hold(
     cause="approval_rule", reason="it deletes parts of an object that is gone from the source, but is not deleted yet"
 )
 
 
-def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> Iterator[tuple[TargetId, Hold]]:
-    """Hold each exempt delete in ``content`` whose object's container can be deleted only by a later plan."""
-    context, computed = wanted.context, wanted.computed
+def hold_parts_of_dropped_objects(plan: FinishedPlan) -> Iterator[Flag[TargetId]]:
+    """Hold each exempt delete whose object's container can be deleted only by a later plan."""
+    context, computed = plan.context, plan.computed
     exempt_kinds = get_exempt_kinds(context.ledger.approval)
     if not exempt_kinds or not context.is_sync:  # A document has no grace period, so it postpones no delete.
         return
     composition = Composition(context.schema)
     dropped = DroppedNodes(context, computed.matches, computed.problems)
     doubted = find_doubted_nodes(computed.matches)
-    removed = collect_removed(wanted.content.deletes)
+    removed = collect_removed(plan.wanted.deletes)
 
     def may_be_deleted_later(node_id: str) -> bool:
         if node_id in removed:
@@ -51,8 +51,8 @@ def hold_parts_of_dropped_objects(wanted: WantedPlan, content: PlanContent) -> I
             return False
         return node_id in dropped.requests or not is_protected_as_adopted(context, node_id)
 
-    for change in content.changes:
+    for change in plan.content.changes:
         if not is_exempt_delete(change, exempt_kinds):
             continue
         if any(may_be_deleted_later(container.id) for container in iter_containers(context, composition, change)):
-            yield change.target, _PART_OF_DROPPED
+            yield Flag(change.target, _PART_OF_DROPPED)
