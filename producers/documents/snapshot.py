@@ -12,8 +12,9 @@ The user can choose which kinds to export. If sites are not exported, the device
 human-friendly id. If the site has no human-friendly id, the snapshot includes a minimal upsert for the site, with only
 the ``matchOn`` fields.
 
-An entry lacks each attribute that seems to hold a password, unless the schema's key needs it. A restore therefore
-leaves that field alone, and the ledger does not store the password (ADR 0094).
+An entry lacks each attribute that seems to hold a password. A restore therefore leaves that field alone, and the ledger
+does not store the password (ADR 0094). If a restore needs the field to create or to match the object, the snapshot is
+refused.
 
 A snapshot does not keep the origin of a link. One that an object inherits from a profile is restored as a direct link.
 """
@@ -28,10 +29,11 @@ from graphlib import CycleError, TopologicalSorter
 from typing import Any, NamedTuple
 
 from ledger.core.schema import PROFILES_FIELD, TEMPLATE_FIELD, DestinationSchema, Kind, Relationship, find_default_key
-from ledger.core.text import format_count
+from ledger.core.text import format_count, join_examples
 from ledger.infrahub.missing_peers import resolve_missing_peers
 from ledger.infrahub.nodes import FieldSelection, ObservedObject, PeerPointer
 from ledger.infrahub.reader import InfrahubReader
+from ledger.plan.report import MAX_EXAMPLES
 from producers.config.secret_names import holds_secret
 from producers.errors import InvalidRowError
 
@@ -54,7 +56,7 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
 
     Raises:
         IncompleteExtractionError: The server repeats or withholds an object.
-        InvalidRowError: The keys of some objects refer to each other.
+        InvalidRowError: The keys of some objects refer to each other, or a restore would need a typed password.
     """
     schema = await reader.schema()
     wanted = kinds or [name for name in schema.kinds if schema.node(name) and not _SERVER_KIND.match(name)]
@@ -64,6 +66,7 @@ async def take_snapshot(reader: InfrahubReader, kinds: Collection[str] = ()) -> 
 
     keys = _choose_keys(tables)
     entries = _collect_entries(tables, keys)
+    _refuse_needed_secrets(entries.values())
     names = _name_entries(tables, entries)
     lines = sorted((names[node_id], _render(tables, names, entry)) for node_id, entry in entries.items())
     one_line_per_name = dict(lines)  # Objects with the same name cannot be told apart, which is listed as a loss.
@@ -272,14 +275,12 @@ class _Entry(NamedTuple):
     Attributes:
         key: The fields of its ``matchOn``.
         secrets: The attributes that the line lacks, because they seem to hold a password.
-        needed_secrets: Those of them without which the object cannot be created, or told apart from another one.
     """
 
     table: _Table
     node: ObservedObject
     key: Sequence[str]
     secrets: Sequence[str]
-    needed_secrets: Sequence[str]
 
     def list_fields(self) -> set[str]:
         """Return all fields of the line."""
@@ -289,12 +290,26 @@ class _Entry(NamedTuple):
 
 def _build_entry(table: _Table, node: ObservedObject, key: Sequence[str]) -> _Entry:
     secrets = []
-    for name in table.fields:
+    for name in table.fields if table.is_chosen else key:
         is_written = name in key or name not in node.inherited
-        if is_written and holds_secret(node.attributes.get(name), name) and name not in find_default_key(table.kind):
+        if is_written and holds_secret(node.attributes.get(name), name):
             secrets.append(name)
-    needed = [name for name in secrets if name in key or not table.kind.attributes[name].optional]
-    return _Entry(table, node, [name for name in key if name not in secrets], secrets, needed)
+    return _Entry(table, node, key, secrets)
+
+
+def _refuse_needed_secrets(entries: Iterable[_Entry]) -> None:
+    """Raise if an entry lacks a field without which a restore would fail, or take two objects for one."""
+    places = []
+    for entry in entries:
+        for name in entry.secrets:
+            if name in entry.key or not entry.table.kind.attributes[name].optional:
+                places.append(f"{entry.node.kind}.{name} of {entry.node.id}")  # The object's name may be the password.
+    if places:
+        examples = join_examples(sorted(places)[:MAX_EXAMPLES], len(places))
+        raise InvalidRowError(
+            f"Cannot take a snapshot, because a value that a restore needs seems to hold a password: {examples}.",
+            next_action="remove the password in Infrahub, or use --kind to export only other kinds",
+        )
 
 
 def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict[str, _Entry]:
@@ -319,7 +334,7 @@ def _collect_entries(tables: _Tables, keys: Mapping[str, Sequence[str]]) -> dict
 
 
 def _find_friendly_id(tables: _Tables, node: ObservedObject) -> list[str]:
-    """Return the parts of an object's human-friendly id, or nothing if a part is missing."""
+    """Return the parts of an object's human-friendly id, or nothing if a part is missing or holds a password."""
     parts = []
     for path in tables[node.kind].kind.human_friendly_id:
         holder = node
@@ -329,7 +344,7 @@ def _find_friendly_id(tables: _Tables, node: ObservedObject) -> list[str]:
                 return []
             holder = _get_node(tables, peer)
         value = holder.attributes.get(path.attribute or "")
-        if value is None:
+        if value is None or holds_secret(value, path.attribute or ""):
             return []
         parts.append(str(value))
     return parts
@@ -433,16 +448,10 @@ def _list_losses(tables: _Tables, names: Iterable[_Name]) -> list[str]:
 def _list_omitted_secrets(entries: Iterable[_Entry]) -> list[str]:
     """Return a description of each attribute that some entries lack, because it seems to hold a password."""
     counts: Counter[str] = Counter()
-    needed: set[str] = set()
     for entry in entries:
-        if entry.table.is_chosen:
-            counts.update(f"{entry.node.kind}.{name}" for name in entry.secrets)
-            needed.update(f"{entry.node.kind}.{name}" for name in entry.needed_secrets)
+        counts.update(f"{entry.node.kind}.{name}" for name in entry.secrets)
 
     descriptions = []
     for path, count in sorted(counts.items()):
-        reason = "it seems to hold a password"
-        if path in needed:
-            reason += "; a restore needs this field, so remove the password in Infrahub and take a new snapshot"
-        descriptions.append(f"{path} of {format_count(count, 'object')} ({reason})")
+        descriptions.append(f"{path} of {format_count(count, 'object')} (it seems to hold a password)")
     return descriptions

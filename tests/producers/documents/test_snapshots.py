@@ -56,6 +56,9 @@ def server() -> Iterator[RunningSandbox]:
     owner = relationship("owner", "LabParty", "owner", direction="outbound", optional=False)
     team = kind("Team", [attribute("name")], [owner], constraints=[["owner", "name__value"]], generics=["LabParty"])
     schema["nodes"] += [team, kind("Person", [attribute("name")], generics=["LabParty"])]
+    details = [attribute("name"), attribute("access", optional=False), attribute("note")]
+    schema["nodes"].append(kind("Console", details, hfid=["name__value"]))
+    schema["nodes"].append(kind("Desk", [attribute("name")], [relationship("console", "LabConsole", "console")]))
     schema["generics"].append({**kind("Party", []), "used_by": ["LabPerson", "LabTeam"]})
     with RunningSandbox(schema, token="snapshot-token") as running:
         yield running
@@ -183,10 +186,55 @@ async def test_resumed_run_finds_keyless_peer(lab: Lab) -> None:
     assert is_settled(await plan(pipeline, text))
 
 
+PASSWORD = "Vx7-made-up-41"
+TYPED = f"password: {PASSWORD}"
+
+
+@pytest.mark.rules("G12")
+@pytest.mark.parametrize(
+    ("kind_name", "field", "objects"),
+    [
+        pytest.param("LabConsole", "access", [{"name": "c1", "access": TYPED}], id="mandatory"),
+        pytest.param("LabConsole", "name", [{"name": TYPED, "access": "ssh"}], id="key"),
+        pytest.param("LabLogin", "user", [{"user": TYPED}, {"user": f"{TYPED}-b"}], id="only difference"),
+    ],
+)
+async def test_snapshot_is_refused_if_its_restore_needs_a_typed_password(
+    pipeline: Pipeline, kind_name: str, field: str, objects: list[dict[str, str]]
+) -> None:
+    node_ids = [pipeline.add(kind_name, **values) for values in objects]
+
+    with pytest.raises(InvalidRowError) as caught:
+        await snapshot(pipeline, kind_name)
+
+    for node_id in node_ids:
+        assert f"{kind_name}.{field} of {node_id}" in caught.value.message
+    assert PASSWORD not in repr(caught.value.findings)
+
+
+@pytest.mark.rules("G12")
+async def test_partial_snapshot_does_not_refer_to_a_peer_by_a_typed_password(pipeline: Pipeline) -> None:
+    console = pipeline.add("LabConsole", name=TYPED, access="ssh")
+    pipeline.add("LabDesk", name="d1", console=console)
+
+    with pytest.raises(InvalidRowError, match=f"LabConsole.name of {console}"):
+        await snapshot(pipeline, "LabDesk")
+
+
+async def test_typed_password_in_another_field_of_a_peer_does_not_stop_a_partial_snapshot(pipeline: Pipeline) -> None:
+    pipeline.add("LabDesk", name="d1", console=pipeline.add("LabConsole", name="c1", access=TYPED))
+
+    result = await snapshot(pipeline, "LabDesk")
+
+    assert '{"hfid":["c1"],"kind":"LabConsole"}' in result.text
+
+
 @pytest.mark.slow
-async def test_snapshot_does_not_match_objects_by_a_typed_password(pipeline: Pipeline) -> None:
-    pipeline.add("LabLogin", user="admin, password: Vx7-made-up-41")
-    result = await snapshot(pipeline, "LabLogin")
-    assert "vx7" not in result.text.lower()
-    assert any("a restore needs this field" in loss for loss in result.not_restorable)
-    assert (await plan(pipeline, result.text)).counts["none"] == 1
+async def test_snapshot_restores_an_object_without_the_typed_password_in_its_optional_field(pipeline: Pipeline) -> None:
+    pipeline.add("LabConsole", name="c1", access="ssh", note=TYPED)
+    copy = open_branch(pipeline.sandbox, pipeline.folder)
+
+    await sync(copy, (await snapshot(pipeline, "LabConsole")).text)
+
+    assert copy.values("LabConsole", name="c1")["access"] == "ssh"
+    assert copy.values("LabConsole", name="c1").get("note") is None

@@ -50,7 +50,8 @@ async def test_document_leaves_a_typed_password_alone(site: Installation, stated
 
     assert result.exit_code is ExitCode.DONE
     assert site.read() == {"a": TYPED, "b": "new"}
-    assert any("BuiltinTag.description is not updated" in warning for warning in result.plan.warnings)
+    is_warned = any("BuiltinTag.description is not updated" in warning for warning in result.plan.warnings)
+    assert is_warned == (stated != TYPED)
     assert list_leaks(site) == []
 
 
