@@ -344,21 +344,23 @@ class _Rules:
         if any(self._has_owner(end.field) for end in replaced):
             return None  # ``_check_writes`` judges the new peer against that owner.
         # A single end is unowned if the link is claimed only on its other end, as in a plan from another tool.
-        for other in self._list_other_linking_sources(ends):
+        suppliers = self._list_other_linking_sources(ends)
+        for other in suppliers:
             # Precedence and force can give a link another peer, but cannot just remove it.
-            if not any(self._may_take_unowned_end(end, other) for end in replaced):
+            if not any(self._may_take_unowned_end(end, other, suppliers) for end in replaced):
                 return other
         if replaced:
             return None
         owned_ends = [(self._get_ownership(end.field.node), end.field.name, end.peer) for end in ends]
         return find_source_blocking_unlink(self._source, owned_ends)
 
-    def _may_take_unowned_end(self, end: _LinkEnd, supplier: str) -> bool:
+    def _may_take_unowned_end(self, end: _LinkEnd, supplier: str, all_suppliers: Container[str]) -> bool:
         """Return whether the source outranks the supplier of a link, or the review showed the takeover as forced."""
         status = decide_conflict(self._precedence, end.kind, end.field.name, owner=supplier, source=self._source)
         if status != "open":
             return status == "prevails"
-        return self._forced_values.get(end.field) == OwnedValue(owner=supplier, value=end.peer)
+        reviewed = self._forced_values.get(end.field)
+        return reviewed is not None and reviewed.owner in all_suppliers and reviewed.value == end.peer
 
     @cached_property
     def _forced_values(self) -> dict[NodeField, OwnedValue]:

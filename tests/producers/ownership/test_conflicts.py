@@ -203,11 +203,12 @@ async def test_lost_one_to_one_link_does_not_claim_its_free_end(lab: Lab) -> Non
     assert (lab.get_peers("y", "twin"), (await lab.get_state("z")).owners) == ({"x"}, {"name": "b"})
 
 
-async def leave_link_with_one_owned_end(lab: Lab) -> None:
+async def leave_link_with_one_owned_end(lab: Lab, suppliers: str = "b") -> None:
     """Source b supplies the link between z and w. It has inherited the end of z, and nobody owns the end of w."""
     hosts = {"w": {}, "x": {}, "y": {}}
     await lab.sync("a", {"Host": hosts | {"z": {"twin": "y"}}})
-    await lab.sync("b", {"Host": {"z": {"twin": "w"}}})
+    for source in suppliers:
+        await lab.sync(source, {"Host": {"z": {"twin": "w"}}})
     await lab.sync("a", {"Host": hosts | {"z": {"twin": "w"}}})
     await lab.sync("a", {"Host": hosts | {"z": {"twin": None}}})
     assert "twin" not in (await lab.get_state("w")).owners
@@ -238,6 +239,15 @@ async def test_force_takes_the_unowned_end_of_another_sources_link(lab: Lab, row
     assert [(item["owner"], item["status"]) for item in review(run)["conflicts"]] == [("b", "forced")]
     assert lab.get_peers("w", "twin") == {"x"}
     assert (await lab.sync("b", {"Host": {"z": {"twin": "w"}}})).conflicts == {"open": 1}
+
+
+@pytest.mark.slow
+async def test_force_takes_an_unowned_end_from_two_suppliers(lab: Lab) -> None:
+    await leave_link_with_one_owned_end(lab, suppliers="bc")
+
+    await lab.sync("a", {"Host": TAKERS[0] | {"y": {}, "z": {"twin": None}}}, force_conflicts=True)
+
+    assert lab.get_peers("w", "twin") == {"x"}
 
 
 @pytest.mark.slow
