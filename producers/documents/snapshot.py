@@ -213,9 +213,22 @@ def _choose_keys(tables: _Tables) -> dict[str, Sequence[str]]:
         others = [field for field in table.fields if field not in (*default_key, PROFILES_FIELD)]
         with_peers = [*default_key, *key_graph.add_links(table, others)]
         with_attributes = [*with_peers, *(field for field in others if field in table.kind.attributes)]
-        identified_by_peers = _find_identified(table, with_peers)
-        for node_id in ambiguous:
-            keys[node_id] = with_peers if node_id in identified_by_peers else with_attributes
+        identified_by_peers = ambiguous & _find_identified(table, with_peers)
+        keys.update(dict.fromkeys(identified_by_peers, with_peers))
+        keys.update(_omit_needless_secrets(table, ambiguous - identified_by_peers, with_attributes))
+    return keys
+
+
+def _omit_needless_secrets(table: _Table, node_ids: Iterable[str], key: Sequence[str]) -> dict[str, Sequence[str]]:
+    """Return a key for each object, without the fields that hold a password if the others tell the object apart."""
+    keys: dict[str, Sequence[str]] = {}
+    identified_by: dict[tuple[str, ...], set[str]] = {}
+    for node_id in node_ids:
+        attributes = table.nodes[node_id].attributes
+        harmless = tuple(name for name in key if not holds_secret(attributes.get(name), name))
+        if harmless not in identified_by:
+            identified_by[harmless] = _find_identified(table, harmless)
+        keys[node_id] = list(harmless) if node_id in identified_by[harmless] else key
     return keys
 
 
@@ -308,7 +321,7 @@ def _refuse_needed_secrets(entries: Iterable[_Entry]) -> None:
         examples = join_examples(sorted(places)[:MAX_EXAMPLES], len(places))
         raise InvalidRowError(
             f"Cannot take a snapshot, because a value that a restore needs seems to hold a password: {examples}.",
-            next_action="remove the password in Infrahub, or use --kind to export only other kinds",
+            next_action="remove the password in Infrahub, or use --kind to export only kinds that do not refer to it",
         )
 
 

@@ -58,6 +58,7 @@ def server() -> Iterator[RunningSandbox]:
     schema["nodes"] += [team, kind("Person", [attribute("name")], generics=["LabParty"])]
     details = [attribute("name"), attribute("access", optional=False), attribute("note")]
     schema["nodes"].append(kind("Console", details, hfid=["name__value"]))
+    schema["nodes"].append(kind("Locker", [attribute("name"), attribute("note")]))
     schema["nodes"].append(kind("Desk", [attribute("name")], [relationship("console", "LabConsole", "console")]))
     schema["generics"].append({**kind("Party", []), "used_by": ["LabPerson", "LabTeam"]})
     with RunningSandbox(schema, token="snapshot-token") as running:
@@ -219,6 +220,16 @@ async def test_partial_snapshot_does_not_refer_to_a_peer_by_a_typed_password(pip
 
     with pytest.raises(InvalidRowError, match=f"LabConsole.name of {console}"):
         await snapshot(pipeline, "LabDesk")
+
+
+async def test_keyless_objects_need_no_typed_password_if_their_names_differ(pipeline: Pipeline) -> None:
+    pipeline.add("LabLocker", name="l1", note=TYPED)
+    pipeline.add("LabLocker", name="l2")
+
+    result = await snapshot(pipeline, "LabLocker")
+
+    assert PASSWORD not in result.text
+    assert (await plan(pipeline, result.text)).counts["none"] == 2
 
 
 async def test_typed_password_in_another_field_of_a_peer_does_not_stop_a_partial_snapshot(pipeline: Pipeline) -> None:
