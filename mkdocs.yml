@@ -55,7 +55,6 @@ nav:
   - Everyday work:
       - how-to/everyday-jobs.md
       - concepts/plans.md
-      - concepts/mapping.md
       - how-to/schedules.md
       - how-to/approvals.md
       - concepts/deletes.md

@@ -1,4 +1,4 @@
-"""The example in the mapping guide produces the documented plan, and the mapping reference is complete."""
+"""The example in the mapping reference produces the documented plan, and the reference is complete."""
 
 import re
 from pathlib import Path
@@ -14,16 +14,15 @@ from scripts.paths import ROOT
 from tests.support.fakes.reader import FakeDestination
 from tests.support.plans.planning import operations, plan
 
-GUIDE = (ROOT / "docs/concepts/mapping.md").read_text(encoding="utf-8")
 REFERENCE = (ROOT / "docs/reference/mapping.md").read_text(encoding="utf-8")
 
 
 def _write_example(folder: Path) -> dict[str, Any]:
     """Write the example's files to a folder and return its configuration."""
     (folder / "data").mkdir()
-    for name, lines in re.findall(r'^```json title="(\w+)\.jsonl"\n(.*?)^```$', GUIDE, re.MULTILINE | re.DOTALL):
+    for name, lines in re.findall(r'^```json title="(\w+)\.jsonl"\n(.*?)^```$', REFERENCE, re.MULTILINE | re.DOTALL):
         (folder / "data" / f"{name}.jsonl").write_text(lines, encoding="utf-8")
-    (configuration,) = re.findall(r"^```yaml\n(.*?)^```$", GUIDE, re.MULTILINE | re.DOTALL)
+    (configuration,) = re.findall(r"^```yaml\n(.*?)^```$", REFERENCE, re.MULTILINE | re.DOTALL)
     document: dict[str, Any] = yaml.safe_load(configuration)
     document["destination"]["settings"] = {"url": "http://infrahub.example:8000"}
     (folder / "sync.yml").write_text(yaml.safe_dump(document, sort_keys=False), encoding="utf-8")
@@ -56,7 +55,7 @@ async def test_example_produces_documented_plan(tmp_path: Path) -> None:
 
 async def test_static_peer_needs_no_mapping_entry(tmp_path: Path) -> None:
     document = _write_example(tmp_path)
-    (field,) = re.findall(r"`(\{name: tenant, static[^`]*)`", GUIDE)
+    (field,) = re.findall(r"`(\{name: tenant, static[^`]*)`", REFERENCE)
     document["schema_mapping"] = [item for item in document["schema_mapping"] if item["name"] != "OrganizationTenant"]
     document["schema_mapping"][1]["fields"][-1] = yaml.safe_load(field)
     (tmp_path / "sync.yml").write_text(yaml.safe_dump(document, sort_keys=False), encoding="utf-8")
