@@ -48,7 +48,6 @@ nav:
       - concepts/design.md
       - tutorials/from-netbox.md
       - tutorials/from-spreadsheets.md
-      - tutorials/second-source.md
       - tutorials/one-device.md
       - tutorials/documents.md
       - how-to/migrate-from-infrahub-sync.md

@@ -1,4 +1,4 @@
-# The first source of docs/tutorials/second-source.md. Its file stands in for a NetBox.
+# The first source of docs/tutorials/one-device.md. Its file stands in for a NetBox.
 name: netbox
 source:
   name: jsonl

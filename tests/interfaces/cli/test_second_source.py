@@ -1,9 +1,8 @@
-"""The tutorials "Add a second source" and "Follow one device", and what a pass says about rows without an object."""
+"""The tutorial "Follow one device", and what a pass says about rows without an object."""
 
 import re
 import shlex
 import shutil
-import subprocess
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -13,7 +12,7 @@ import pytest
 from scripts.paths import ROOT
 from scripts.servers.sandbox.server import add_schema_ids, load_schema_document
 from tests.support.harness.cli import SCHEMA, SYNC, TOKEN, CommandLine, make_tags
-from tests.support.harness.tutorials import check_output, list_blocks, list_commands
+from tests.support.harness.tutorials import SANDBOX_URL, Reader, list_blocks, list_commands
 from tests.support.servers.sandbox import RunningSandbox
 
 pytestmark = pytest.mark.slow
@@ -28,54 +27,34 @@ def newcomer(cli: CommandLine, private_cli_database: Path) -> Iterator[CommandLi
         yield replace(cli, sandbox=sandbox, branch="main", data_dir=private_cli_database)
 
 
-def check_commands(cli: CommandLine, transcript: str) -> None:
+def follow_transcript(reader: Reader, transcript: str) -> None:
+    """Run the commands of a transcript. The tables of ``replay`` and ``history`` show only some of their columns."""
     for command, shown in list_commands(transcript):
-        program, *arguments = shlex.split(command)
-        if program != "apply-ledger":
-            subprocess.run([program, *arguments], cwd=cli.folder, check=True)
-            continue
-        check_output(cli.expect(0, *arguments), shown)
-
-
-@pytest.mark.long
-def test_tutorial_prints_what_it_shows(newcomer: CommandLine) -> None:
-    folder = newcomer.folder
-    shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
-    for language, text in list_blocks("tutorials/second-source.md"):
-        if language == "console":
-            check_commands(newcomer, text)
-        elif language == "toml":
-            (folder / "apply-ledger.toml").write_text(text.replace("http://127.0.0.1:8000", newcomer.sandbox.url))
-        else:
-            assert text in (folder / {"csv": "assets/register.csv", "yaml": "assets.yml"}[language]).read_text()
-    assert newcomer.sandbox.store.count("DcimDevice") == 3
-
-
-@pytest.mark.long
-def test_each_step_of_one_device_records_the_events_that_its_tutorial_shows(newcomer: CommandLine) -> None:
-    folder = newcomer.folder
-    shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
-    settings, *transcripts = [text for _, text in list_blocks("tutorials/one-device.md")]
-    (folder / "apply-ledger.toml").write_text(settings.replace("http://127.0.0.1:8000", newcomer.sandbox.url))
-
-    token = waiting_run = ""
-    events = []
-    for command, shown in list_commands("".join(transcripts)):
-        program, *arguments = shlex.split(command)
-        if program != "apply-ledger":
-            subprocess.run(["sh", "-c", command], cwd=folder, check=True)
-        elif arguments[0] == "replay":
-            events = _EVENT.findall(newcomer.expect(0, *arguments))
+        arguments = shlex.split(command)[1:]
+        if command.startswith("apply-ledger replay"):
+            events = _EVENT.findall(reader.cli.expect(0, *arguments))
             assert events == _EVENT.findall(shown), command
-        elif arguments[0] == "token":
-            token = newcomer.read(0, *arguments)["token"]
-        elif arguments[0] == "approve":
-            newcomer.expect(0, "approve", waiting_run, *arguments[2:], APPLY_LEDGER_APPROVER_TOKEN=token)
-        elif "--prune" in arguments:
-            waiting_run = newcomer.read(7, *arguments)["held_run"]["run_id"]
+        elif command.startswith("apply-ledger history"):
+            reader.cli.expect(0, *arguments)
         else:
-            newcomer.expect(0, *arguments)
-    assert events[-1] == ("50", "run.applied")
+            reader.follow(f"$ {command}\n{shown}")
+
+
+@pytest.mark.long
+def test_tutorial_prints_and_records_what_it_shows(newcomer: CommandLine) -> None:
+    folder = newcomer.folder
+    shutil.copytree(ROOT / "examples/second-source", folder, dirs_exist_ok=True)
+    reader = Reader(newcomer)
+    settings = ""
+    for language, text in list_blocks("tutorials/one-device.md"):
+        if language == "console":
+            follow_transcript(reader, text)
+        elif language == "toml":
+            settings += text.replace(SANDBOX_URL, newcomer.sandbox.url)
+            (folder / "apply-ledger.toml").write_text(settings)
+        else:
+            assert text == (folder / "assets/register.csv").read_text()
+    assert newcomer.sandbox.store.count("DcimDevice") == 4
 
 
 def test_pass_names_three_rows_without_an_object_and_status_leads_to_all(cli: CommandLine) -> None:
