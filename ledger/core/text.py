@@ -11,12 +11,14 @@ import difflib
 import json
 import re
 import unicodedata
+from collections import Counter
 from collections.abc import Iterable, Sequence
 from datetime import datetime
 
 MAX_TEXT_LENGTH = 8_000
 """Maximum length of one field of an error, in characters."""
 
+_MAX_TITLE_NAME_LENGTH = 60
 _SUFFIX_LENGTH = 40
 """Characters reserved for the "… (N characters)" suffix of truncated text."""
 
@@ -70,6 +72,21 @@ def shorten_text(text: str, limit: int = MAX_TEXT_LENGTH) -> str:
         return f"{escape_text(text[:limit])[: limit - 1]}…"
     length = limit - _SUFFIX_LENGTH
     return f"{escape_text(text[:length])[:length]}… ({len(text):,} characters)"
+
+
+def cut_middle(name: str) -> str:
+    """Shorten a long name for a title. Its end stays, because that is where the names of ports and cables differ."""
+    if len(name) <= _MAX_TITLE_NAME_LENGTH:
+        return name
+    half = _MAX_TITLE_NAME_LENGTH // 2
+    return f"{name[: half - 1]}…{name[-half:]}"
+
+
+def shorten_names(names: Iterable[str]) -> dict[str, str]:
+    """Return a short form of each name of one title. Names that would then read the same stay whole."""
+    short_names = {name: cut_middle(name) for name in names}
+    uses = Counter(short_names.values())
+    return {name: short if uses[short] == 1 else name for name, short in short_names.items()}
 
 
 def sanitize_message(text: str) -> str:

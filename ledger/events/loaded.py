@@ -58,6 +58,11 @@ class PlannedChanges(View):
         description="The number of manual edits that the plan would undo. An edit is counted only if a person "
         "must decide whether to keep it.",
     )
+    recreated: int = Field(
+        default=0,
+        description="The number of objects that a person has deleted in Infrahub, and that the plan would create "
+        "again. They are also counted in `edits`.",
+    )
     cleared: dict[str, int] = Field(
         default={},
         description="For each field, the number of values that the plan would clear. Only changes that look like "
@@ -104,9 +109,14 @@ class PlannedChanges(View):
     names: dict[str, list[str]] = Field(
         default={},
         description="The object names shown in the run's title,"
-        " under the keys `delete`, `edits`, `update`, `create` and `released`."
+        " under the keys `delete`, `edits`, `recreated`, `update`, `create` and `released`."
         " For `renamed` and `matched`, each entry has both names, as in `sw1 to core1`."
         " The names are escaped and shortened, and secrets are masked.",
+    )
+    devices: dict[str, list[str]] = Field(
+        default={},
+        description="The devices that the title names in place of many objects, such as their ports, under the same "
+        "keys as `names`.",
     )
 
     @property

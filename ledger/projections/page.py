@@ -30,7 +30,7 @@ from ledger.events.loaded import (
     parse_body,
 )
 from ledger.events.upcast import mask_early_delivery
-from ledger.lifecycle.request_labels import ChangeCounter
+from ledger.lifecycle.change_counter import ChangeCounter
 from ledger.plan.claims import ClaimChange
 from ledger.plan.coverage import CoverageLine
 from ledger.plan.model import PlannedOperation

@@ -129,11 +129,11 @@ class ObjectChange(BaseModel):
     )
     target: str | None = Field(description="The ID of this change. Use it to reject the change individually.")
     hold: Literal[HoldCause, "dependant"] | None = Field(
-        description="The rule or guard that holds the change. `dependant` means that the change waits only because "
-        "it depends on another waiting change."
+        description="The rule or safety check that holds the change. `dependant` means that the change waits only "
+        "because it depends on another waiting change."
     )
     hidden_holds: Sequence[HoldCause] = Field(
-        default=(), description="Any other guards that hold the change, in addition to `hold`."
+        default=(), description="Any other safety checks that hold the change, in addition to `hold`."
     )
     rejected: bool = Field(default=False, description="Whether a person has rejected this change of the plan.")
     is_branch_agnostic: bool = Field(

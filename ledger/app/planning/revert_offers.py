@@ -10,7 +10,7 @@ from ledger.app.planning.revert_selection import list_statements
 from ledger.audit.history.changes import FieldChange, list_changes, resolve_filter
 from ledger.audit.history.reasons import parse_reason
 from ledger.core.errors import UsageError
-from ledger.lifecycle.request_labels import is_device
+from ledger.lifecycle.change_counter import is_device
 from ledger.lifecycle.run import Run
 from ledger.plan.describe import find_parent_reference, format_name
 from ledger.store.ledger import Ledger

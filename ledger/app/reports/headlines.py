@@ -19,7 +19,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ledger.core.text import format_count, join_phrases, make_plural, shorten_text
+from ledger.core.text import format_count, join_phrases, make_plural, shorten_names, shorten_text
 from ledger.lifecycle.run import Run
 from ledger.store.ledger import Ledger
 from ledger.store.runs import AppliedOperation
@@ -32,7 +32,7 @@ _MAX_READ_EDITED_OBJECTS = 20
 
 _MAX_NAMED_OBJECTS = 5
 _MAX_NAMED_KINDS = 4
-_MAX_NAME_LENGTH = 60
+_MAX_KIND_LENGTH = 60
 
 _KIND = re.compile(r"(?P<namespace>[A-Z][a-z0-9]+)(?P<name>[A-Z][A-Za-z0-9]*)")
 _WORD_BOUNDARY = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z]{2})")
@@ -148,7 +148,9 @@ def _summarise_sample(sample: Sequence[AppliedOperation], total: int) -> str:
 
 def _name_objects(operations: Sequence[AppliedOperation]) -> list[str]:
     """Return a phrase for each object. A kind that all objects share is said once: "devices sw1", "sw2"."""
-    names = [shorten_text(operation.name, _MAX_NAME_LENGTH) for operation in operations]
+    whole_names = [shorten_text(operation.name) for operation in operations]
+    short_names = shorten_names(whole_names)
+    names = [short_names[name] for name in whole_names]
     kinds = [operation.kind for operation in operations]
     if len(kinds) > 1 and len(set(kinds)) == 1:
         first, *others = sorted(names)
@@ -160,11 +162,11 @@ def label_kind(kind: str) -> str:
     """Return a kind as a noun, such as "site" for ``LocationSite`` and "IP address" for ``IpamIPAddress``."""
     match = _KIND.fullmatch(kind)
     if match is None:
-        return shorten_text(kind, _MAX_NAME_LENGTH)
+        return shorten_text(kind, _MAX_KIND_LENGTH)
     words = [word.lower() if word.istitle() else word for word in _WORD_BOUNDARY.split(match["name"])]
     if match["namespace"] == "Interface":  # The schema library has the noun in the namespace: InterfacePhysical.
         words.append("interface")
-    return shorten_text(" ".join(words), _MAX_NAME_LENGTH)
+    return shorten_text(" ".join(words), _MAX_KIND_LENGTH)
 
 
 def _label_kind_in_plural(kind: str) -> str:

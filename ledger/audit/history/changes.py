@@ -130,7 +130,7 @@ class FieldChange(Maskable):
     triggered_by: Triggerers = Field(default=[])
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who let the changes proceed after a guard (a built-in safety check) held them."
+        description="Who confirmed the changes after a safety check made them wait."
         " This decision does not satisfy an approval rule."
     )
     approval_reason: str | None = Field(

@@ -148,7 +148,7 @@ class FeedMessage(View):
     committer: Principal
     approver: Principal | None
     releaser: Principal | None = Field(
-        description="Who let the changes proceed after a guard (a built-in safety check) held them."
+        description="Who confirmed the changes after a safety check made them wait."
         " This decision does not satisfy an approval rule."
     )
     reason: str = Field(description=f"The reason for the run, truncated to {_MAX_REASON_LENGTH:,} characters.")

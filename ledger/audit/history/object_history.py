@@ -146,9 +146,7 @@ class HistoryEntry(Maskable):
     error: str | None
     message: str | None
     approval: Signoff | None = Field(description="The approver's decision, if a rule required approval.")
-    release: Signoff | None = Field(
-        description="The decision to accept a plan that was held only by a guard (a built-in safety check)."
-    )
+    release: Signoff | None = Field(description="The confirmation of a plan that only a safety check made wait.")
     resumption: Signoff | None = Field(
         description="Who last resumed the run before this write was attempted, and why. An approval does not count, "
         "and neither does the writer's own continuation after a crash or an outage."

@@ -267,7 +267,7 @@ STATES: Mapping[str, State] = {
     "object_kept": State("good", "kept", "The object stays in Infrahub, because a person rejected its delete"),
     "deleted": State("bad", "deleted", "A later run has deleted the object"),
     "asked_again": State("warn", "asked about again", "A follow-up request decides about this change"),
-    "accepted": State("busy", "accepted", "A person accepted the change, but its run has not finished"),
+    "accepted": State("busy", "about to be applied", "It is approved or confirmed, but its run has not finished"),
     "not_deleted": State("quiet", "not deleted", "The delete is neither rejected nor waiting"),
     "left_out": State("quiet", "left out", "The change is neither rejected nor waiting"),
     # The entries of a history that are not writes

@@ -347,9 +347,9 @@ async def test_released_delete_is_an_exception_and_an_approved_one_is_not(
     assert (
         "Changes 4 in 2 runs, 2 approved Deletes 4 of the changes: 2 approved, 2 without approval" in report["result"]
     )
-    assert "Deletes without approval : 2 Accepted despite a guard : 1" in report["result"]
+    assert "Deletes without approval : 2 Confirmed despite a safety check : 1" in report["result"]
     assert "blue BuiltinTag blue-child BuiltinTag" in report["deletes"]
-    assert "Accepted by grace (unverified user) it is risky fine" in report["guards"]
+    assert "Confirmed by grace (unverified user) it is risky fine" in report["guards"]
     assert "grace acceptor" in report["unverified"]
 
 

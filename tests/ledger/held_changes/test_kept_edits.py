@@ -177,6 +177,14 @@ async def test_move_is_kept_at_both_ends_until_the_next_one(net: Network, has_so
     assert net.read()["sw3:1"]["device"] == [net.rows["sw3:1"]["device"]]
 
 
+async def test_request_says_that_an_object_was_deleted_by_hand(net: Network) -> None:
+    net.cli.sandbox.store.delete(net.find("spare"), branch="main")
+
+    run = await net.app.get_run(get_request(await net.sync()))
+
+    assert run.request_labels == ("Recreate spare (deleted by hand)", "recreate the object", "keep it deleted")
+
+
 async def test_deleted_device_stays_deleted_while_its_cable_keeps_syncing(net: Network) -> None:
     before = net.read()
     net.cli.sandbox.store.delete(net.find("sw1"), branch="main")

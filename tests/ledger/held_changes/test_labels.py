@@ -10,7 +10,7 @@ from ledger.plan.holds import Hold, HoldCause
 from ledger.plan.model import PlannedOperation, RemovedObject
 from tests.support.harness.cli import SYNC
 from tests.support.harness.installation import Installation
-from tests.support.plans.operations import create, executed_delete
+from tests.support.plans.operations import create, executed_delete, one
 
 UPDATES = PlannedChanges(other_updates=2)
 
@@ -95,6 +95,12 @@ def delete(kind: str, name: str, *, ports: int = 0, key: str = "name") -> Planne
     return executed_delete(*cascade)
 
 
+def port(device: str, name: str) -> PlannedOperation:
+    identity = {"device": {"peer_kind": "Device", "identity": {"name": device}}, "name": name}
+    return create("Port", identity, {"name": name}, one("device", "Device", name=device))
+
+
+PORTS = [port("sw1", name) for name in "abcd"]
 SWITCH = delete("Device", "sw1", ports=16)
 SWITCHES = [delete("Device", f"sw{number}", ports=2) for number in range(1, 5)]
 SITE = delete("Site", "Bergen", ports=20)  # It outweighs its switches.
@@ -119,12 +125,49 @@ TAGS = [create("Tag", {"name": name}, {"name": name}) for name in "abcd"]
         ([SWITCH, TAGS[0]], "Delete sw1 and 16 dependent objects; create a"),
         ([SWITCH, *TAGS], "Delete sw1 and 16 dependent objects; create 4 objects"),
         ([delete("Device", "a\x1b[2J\u202e\n")], r"Delete a\u001b[2J\u202e\u000a"),
-        ([delete("Device", "x" * 500)], f"Delete {'x' * 59}…"),
+        ([delete("Device", "x" * 200 + "-end")], f"Delete {'x' * 29}…{'x' * 26}-end"),
+        (PORTS, "Create 4 objects on sw1"),
+        ([*PORTS, create("Device", {"name": "sw1"}, {"name": "sw1"})], "Create 5 objects on sw1"),
+        ([*PORTS, port("sw2", "a")], "Create 5 objects on sw1 and sw2"),
+        ([port(f"sw{number}", "a") for number in range(4)], "Create 4 objects"),
+        ([*PORTS, TAGS[0]], "Create 5 objects"),
         ([delete("Credential", "hunter2", key="password")], "Delete (sensitive)"),
     ],
 )
 def test_small_request_names_its_objects(operations: list[PlannedOperation], title: str) -> None:
     assert label_plan(join_records(operations, []), []).title == title
+
+
+def name_cable(router_port: int, switch_port: int) -> str:
+    return f"dmi01-akron-rtr01:GigabitEthernet0/1/{router_port} <-> dmi01-akron-sw01:GigabitEthernet1/0/{switch_port}"
+
+
+def title_repatch(old: str, new: str) -> str:
+    operations = [delete("Cable", old), create("Cable", {"name": new}, {"name": new})]
+    return label_plan(join_records(operations, []), []).title
+
+
+def test_long_names_keep_the_ends_in_which_they_differ() -> None:
+    start = "dmi01-akron-rtr01:GigabitEthe…kron-sw01:GigabitEthernet1/0/"
+    assert title_repatch(name_cable(1, 2), name_cable(1, 3)) == f"Delete {start}2; create {start}3"
+
+
+def test_long_names_that_differ_in_the_middle_stay_whole() -> None:
+    old, new = name_cable(1, 2), name_cable(5, 2)
+    assert title_repatch(old, new) == f"Delete '{old}'; create {new}"
+
+
+@pytest.mark.parametrize(
+    ("rules", "suffix"),
+    [
+        (["Port.status", "Device.status"], "(protected field: status)"),
+        (["Port.status", "Port.mtu"], "(protected fields: mtu, status)"),
+        (["Port.status", "Port.mtu", "Port.lag"], "(3 protected fields)"),
+    ],
+)
+def test_title_names_the_protected_fields(rules: list[str], suffix: str) -> None:
+    holds = [Hold(cause="approval_rule", reason="a rule applies", rule=rule) for rule in rules]
+    assert label_request(UPDATES, holds).title == f"Update 2 objects {suffix}"
 
 
 @pytest.mark.slow
