@@ -37,12 +37,16 @@ from ledger.review.deletes import format_kinds, format_member, get_removed_attri
 from ledger.review.entered_values import MAX_LISTED_VALUES, list_entered_values
 from ledger.review.holds import group_by_cause, list_causes
 from ledger.review.parents import ParentGroup, Row, list_rows
+from ledger.review.tickets import TicketGroup, group_by_ticket
 
 Category = Literal["delete", "release", "conflict", "protected", "update", "create", "skip", "kept"]
 CATEGORIES: tuple[Category, ...] = get_args(Category)
 """The categories in review order. ``kept`` is a delete that is only recorded, and ``release`` a held loss."""
 
+Grouping = Literal["parent", "ticket"]
+
 _MAX_HELD_EXAMPLES = 5
+_MAX_TICKET_EXAMPLES = 3
 
 _MAX_SHORT_CASCADE = 10
 """The most objects in a cascade whose values are listed. The page of the delete has the values of a longer cascade."""
@@ -81,12 +85,27 @@ class HoldSummary(BaseModel):
 
 @dataclass(frozen=True, slots=True)  # As a model, it would be published in the OpenAPI document.
 class GroupHeading:
-    """The parent under which the dashboard lists a change. The counts cover all pages, and ignore the filters."""
+    """The parent or ticket under which the dashboard lists a change.
 
-    kind: str
+    Attributes:
+        detail: The kind of a parent, or the authors of a ticket.
+        counts: They cover all pages, and ignore the filters.
+    """
+
     name: str
+    detail: str
     key: str | None
     counts: dict[Category, dict[str, int]]
+
+
+@dataclass(frozen=True, slots=True)
+class TicketSummary:
+    """The changes of one ticket. ``start`` is the index of the first in the list that is grouped by ticket."""
+
+    heading: GroupHeading
+    start: int
+    count: int
+    examples: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +114,7 @@ class Fate:
 
     Attributes:
         name: ``waiting``, ``accepted`` and ``applied`` describe the rest of the request. A change is ``left_out`` if it
-            is neither rejected nor in any request, for example after the rejection was lifted.
+            is neither rejected nor in any request, for example after the request was reopened.
     """
 
     name: Literal["rejected", "deleted", "asked_again", "waiting", "accepted", "applied", "left_out"]
@@ -127,7 +146,7 @@ class ObjectChange(BaseModel):
     reversal: Literal["undone", "partly_undone"] | None = Field(
         default=None, description="Whether reverts have undone all or some of the change. Null if they have not."
     )
-    target: str | None = Field(description="The ID of this change. Use it to reject the change individually.")
+    target: str | None = Field(description="The ID of this change. Use it to decide on the change individually.")
     hold: Literal[HoldCause, "dependant"] | None = Field(
         description="The rule or safety check that holds the change. `dependant` means that the change waits only "
         "because it depends on another waiting change."
@@ -208,8 +227,22 @@ class ChangeList:
         return _count_by_kind(self._resources)
 
     @cached_property
-    def _rows(self) -> list[Row]:
+    def _parent_rows(self) -> list[Row]:
         return list_rows(self._resources)
+
+    @cached_property
+    def _tickets(self) -> list[TicketGroup]:
+        return group_by_ticket(self._resources)
+
+    @cached_property
+    def _ticket_rows(self) -> list[Row]:
+        grouped = [Row(group, member) for group in self._tickets for member in group.members]
+        return [*grouped, *(Row(None, resource) for resource in self._resources if resource.target is None)]
+
+    @cached_property
+    def _groups_by_key(self) -> dict[str, ParentGroup | TicketGroup]:
+        groups = dict.fromkeys([*self._tickets, *(row.group for row in self._parent_rows if row.group)])
+        return {key: group for group in groups if (key := group.key) is not None}
 
     @cached_property
     def _by_category(self) -> dict[str, list[Resource]]:
@@ -252,37 +285,52 @@ class ChangeList:
             resources = [resource for resource in resources if _contains_words(resource, words, holds)]
         return resources
 
-    def group_by_parent(self, resources: Sequence[Resource]) -> list[Row]:
-        """Return the rows for a result of :meth:`filter`, with the changes of each parent together."""
+    def list_grouped(self, resources: Sequence[Resource], grouping: Grouping) -> list[Row]:
+        """Return the rows for a result of :meth:`filter`, with the changes of each parent or ticket together."""
+        rows = self._ticket_rows if grouping == "ticket" else self._parent_rows
         if len(resources) == len(self._resources):
-            return self._rows
+            return rows
         wanted = set(map(id, resources))  # A resource is not hashable.
-        return [row for row in self._rows if id(row.resource) in wanted]
+        return [row for row in rows if id(row.resource) in wanted]
+
+    @property
+    def ticket_count(self) -> int:
+        """The number of groups by ticket. A source without a change log has only one."""
+        return len(self._tickets)
+
+    def summarise_tickets(self, limit: int) -> list[TicketSummary]:
+        """Return the first groups by ticket."""
+        summaries = []
+        start = 0
+        for group in self._tickets[:limit]:
+            examples = [format_name(member.identity) for member in group.members[:_MAX_TICKET_EXAMPLES]]
+            summaries.append(TicketSummary(_build_heading(group), start, len(group.members), examples))
+            start += len(group.members)
+        return summaries
 
     def expand_groups(self, keys: Iterable[str]) -> list[TargetId]:
-        """Return the changes that a rejection of some groups names.
+        """Return the changes that a decision on some groups names.
 
         Raises:
             UsageError: The plan has no group with one of the keys.
         """
-        groups = {row.group for row in self._rows if row.group}
-        targets_by_key: dict[str | None, list[TargetId]] = {group.key: group.targets for group in groups}
         targets = []
         for key in keys:
-            if key not in targets_by_key:
+            if key not in self._groups_by_key:
                 raise UsageError("The plan does not have a selected group.", next_action="load the review again")
-            targets += targets_by_key[key]
+            targets += self._groups_by_key[key].targets
         return targets
 
     def name_selection(self, targets: Collection[str], group_keys: Collection[str]) -> list[SelectedName]:
-        """Return the names of the selected groups and changes, in review order. Unknown values are left out."""
+        """Return the names of the selected groups, and then of the selected changes. Unknown values are left out."""
         names = []
-        for group, resource in self._rows:
-            if group is not None and group.key is not None and group.key in group_keys:
-                names.append(SelectedName(group.key, True, format_object(group.kind, group.identity)))
+        for key, group in self._groups_by_key.items():
+            if key in group_keys:
+                names.append(SelectedName(key, True, _name_group(group)))
+        for resource in self._resources:
             if resource.target is not None and resource.target in targets:
                 names.append(SelectedName(resource.target, False, format_object(resource.kind, resource.identity)))
-        return list(dict.fromkeys(names))
+        return names
 
     def build_grouped_changes(self, rows: Sequence[Row]) -> list[ObjectChange]:
         """Return rows in the form in which they are displayed, each with the heading of its group."""
@@ -349,13 +397,21 @@ def _count_by_kind(resources: Iterable[Resource]) -> dict[str, Counter[Category]
     return dict(counts)
 
 
-def _build_heading(group: ParentGroup) -> GroupHeading:
+def _name_group(group: ParentGroup | TicketGroup) -> str:
+    if isinstance(group, TicketGroup):
+        return f"“{group.name}” {group.byline}"
+    return format_object(group.kind, group.identity)
+
+
+def _build_heading(group: ParentGroup | TicketGroup) -> GroupHeading:
     counts: dict[Category, dict[str, int]] = defaultdict(dict)
     for kind, of_kind in _count_by_kind(group.members).items():
         for category, count in of_kind.items():
             counts[category][kind] = count
     ordered = {category: counts[category] for category in CATEGORIES if category in counts}
-    return GroupHeading(kind=group.kind, name=format_name(group.identity), key=group.key, counts=ordered)
+    if isinstance(group, TicketGroup):
+        return GroupHeading(name=group.name, detail=group.byline, key=group.key, counts=ordered)
+    return GroupHeading(name=format_name(group.identity), detail=group.kind, key=group.key, counts=ordered)
 
 
 def _get_action(resource: Resource) -> Category:

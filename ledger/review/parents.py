@@ -31,6 +31,7 @@ from ledger.plan.canonical import canonical_json_text
 from ledger.plan.describe import find_parent_reference, is_reference
 from ledger.plan.ids import TargetId
 from ledger.plan.saved import Resource
+from ledger.review.tickets import TicketGroup
 
 _Identity = Mapping[str, Any]
 _CABLE_ENDS = 2
@@ -44,7 +45,7 @@ class ParentGroup:
         kind: The parent's kind.
         identity: The parent's identity. Secrets are not masked.
         members: The changes, in review order, except that a change of the parent comes first.
-        targets: The changes that a rejection of the group names. No other group has these targets.
+        targets: The changes that a decision on the group names. No other group has these targets.
         is_deleted: Whether the plan deletes the parent.
     """
 
@@ -80,7 +81,7 @@ class ParentGroup:
 class Row(NamedTuple):
     """A change in the list of a review, with its group if it has one. A cable has a row in each of its groups."""
 
-    group: ParentGroup | None
+    group: ParentGroup | TicketGroup | None
     resource: Resource
 
 

@@ -27,6 +27,7 @@ from ledger.core.errors import (
     RefusalError,
     UnavailableError,
     UsageError,
+    WiderSelectionError,
 )
 from ledger.core.exit_codes import ExitCode
 from ledger.database.errors import DestinationFrozenError, OtherLedgerError
@@ -79,6 +80,17 @@ class ProblemDetails(BaseModel):
         exclude_if=lambda nodes: not nodes,
         description="If a name was ambiguous, the objects that match the name.",
     )
+    further: list[str] | None = Field(
+        default=None,
+        exclude_if=lambda names: names is None,
+        description="If the changes selected for approval need further ones, those changes with their authors.",
+    )
+    only: list[str] | None = Field(
+        default=None,
+        exclude_if=lambda targets: targets is None,
+        description="With `further`, the value of `only` that selects all needed changes, without any other filter. "
+        "It is empty if they are the whole request.",
+    )
 
 
 def get_http_status(error: ApplyLedgerError) -> int:
@@ -122,7 +134,7 @@ def build_problem(exception: Exception) -> ProblemDetails:
 
     candidates = list(exception.candidates) if isinstance(exception, AmbiguousNameError) else []
     title = HTTPStatus(status).phrase
-    return ProblemDetails(
+    problem = ProblemDetails(
         title=title,
         status=status,
         code=code,
@@ -131,6 +143,9 @@ def build_problem(exception: Exception) -> ProblemDetails:
         findings=findings,
         candidates=candidates,
     )
+    if isinstance(exception, WiderSelectionError):
+        problem.further, problem.only = list(exception.further), list(exception.only)
+    return problem
 
 
 def build_validation_error(errors: Iterable[Mapping[str, Any]]) -> UsageError:

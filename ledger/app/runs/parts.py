@@ -122,21 +122,21 @@ def _is_doubted_rename(change: Change) -> bool:
 
 
 def _build_wider_error(approval: Approval, further: Sequence[Change], only: Sequence[TargetId]) -> WiderSelectionError:
-    names = [describe_change(change, approval.request.source) for change in further[:_MAX_LISTED_CHANGES]]
+    names = [describe_change(change, approval.request.source) for change in further]
     if not only:
         next_action = "to approve them too, approve the whole request"
     elif len(only) > _MAX_LISTED_IDS:
-        next_action = "to approve them too, select their objects or kinds with --only, or answer at a terminal"
+        next_action = "to approve them too, select exactly the changes in the `only` of this error"
     else:
         options = " ".join(f"--only {target}" for target in only)
         next_action = f"to approve them too, select exactly these changes: {options}"
     error = WiderSelectionError(
         f"The selection cannot be applied without {format_count(len(further), 'change')} that it does not cover: "
-        f"{join_examples(names, len(further), '; ')}.",
+        f"{join_examples(names[:_MAX_LISTED_CHANGES], len(further), '; ')}.",
         next_action=next_action,
     )
-    error.only = only
-    return error.with_page_advice("select those changes too")
+    error.further, error.only = names, only
+    return error
 
 
 async def _apply_stricter_rules(

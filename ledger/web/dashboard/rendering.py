@@ -230,7 +230,7 @@ STATES: Mapping[str, State] = {
         "warn", "waiting for a decision", "Nothing is written until a person approves or rejects the plan"
     ),
     "rejected": State("quiet", "rejected", "A person rejected the plan, or some of its changes"),
-    "lifted": State("quiet", "rejection lifted", "A person has lifted the rejection of the plan"),
+    "lifted": State("quiet", "reopened", "A person has ended the rejection of the plan"),
     "edit_kept": State("quiet", "edit kept", "A person chose to keep a manual edit in Infrahub"),
     "edit_overwritten": State("warn", "overwrote a manual edit", "The run replaced an edit that was made in Infrahub"),
     "superseded": State(
@@ -273,7 +273,7 @@ STATES: Mapping[str, State] = {
     # The entries of a history that are not writes
     "note_kept": State("quiet", "kept", "A person chose to keep an object or a manual edit. Nothing was written."),
     "note_rejected": State("quiet", "rejected", "A person rejected the change. Nothing was written."),
-    "note_lifted": State("quiet", "lifted", "A person cancelled a rejection. Nothing was written."),
+    "note_lifted": State("quiet", "reopened", "A person ended a rejection. Nothing was written."),
     "found_deleted": State("bad", "found deleted", "A sync found that somebody had deleted the object in Infrahub"),
     # Operations
     "skipped": State("quiet", "left alone", "Not in the source. The object stays in Infrahub."),

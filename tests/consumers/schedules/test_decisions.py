@@ -31,8 +31,11 @@ class Request:
     run_id: str
     token: SecretStr
 
-    async def approve(self, **options: Any) -> None:
-        await self.site.app.approve(self.run_id, reason="retired", token=self.token, **options)
+    async def approve(self) -> None:
+        await self.site.app.approve(self.run_id, reason="retired", token=self.token)
+
+    async def reopen(self) -> None:
+        await self.site.app.reopen(self.run_id, reason="retired", token=self.token)
 
     async def reject(self, *only: str) -> str | None:
         return (await self.site.app.reject(self.run_id, reason="in use", only=only, token=self.token)).remainder
@@ -75,7 +78,7 @@ async def test_approval_triggers_one_pass_that_starts_after_its_run(
     assert await site.run_due_pass() is None
 
 
-async def test_rejections_and_their_lifting_trigger_a_pass(site: Installation, waiting: Request) -> None:
+async def test_rejections_and_their_reopening_trigger_a_pass(site: Installation, waiting: Request) -> None:
     remainder = await waiting.reject("g")
     status = await site.run_due_pass()
     assert status is not None
@@ -88,7 +91,7 @@ async def test_rejections_and_their_lifting_trigger_a_pass(site: Installation, w
     assert status is not None
     assert (status.state, status.kept_objects) == ("in_sync", 2)
 
-    await waiting.approve(confirm_lift=lambda _: True)
+    await waiting.reopen()
     status = await site.run_due_pass()
     assert status is not None
     assert list(status.waiting_titles.values()) == ["Delete g"]
@@ -109,8 +112,8 @@ async def test_approver_triggers_a_pass_only_by_deciding(
         assert (await user.send(f"{path}/review", form)).status_code == 303
         assert await site.run_due_pass() is not None
 
-        body = {"expected_checksum": form["expected_checksum"], "reason": "retired", "lift": True}
-        assert (await client.post(f"{BASE}{path}/approve", json=body)).is_success
+        body = {"expected_checksum": form["expected_checksum"], "reason": "retired"}
+        assert (await client.post(f"{BASE}{path}/reopen", json=body)).is_success
         assert await site.run_due_pass() is not None
 
 

@@ -33,7 +33,7 @@ def _get_expected_roles(method: str, path: str) -> set[Role]:
         return {Role.OPERATOR, Role.APPROVER}
     if path.endswith("/trigger"):
         return {Role.OPERATOR, Role.TRIGGER}
-    if method == "POST" and path.endswith(("/approve", "/lift-preview", "/reject", "/review")):
+    if method == "POST" and path.endswith(("/approve", "/reject", "/reopen", "-preview", "/review")):
         return {Role.OPERATOR, Role.APPROVER}
     if path.endswith("/resolve"):
         return {Role.OPERATOR, Role.APPROVER}

@@ -162,7 +162,7 @@ async def test_ticks_survive_every_way_of_changing_the_list(window: MonitoredPag
         await approver.require_accessible()
 
         await page.get_by_role("button", name="Create 60 objects").click()
-        await expect(page.get_by_role("alert")).to_contain_text("Some changes are selected for rejection")
+        await expect(page.get_by_role("alert")).to_contain_text("Some changes are selected, but")
         await page.get_by_role("button", name="60", exact=True).click()  # The count by kind.
         await expect(position).to_have_text("1 to 50 of 60")
         await expect(ticks).to_have_count(2)

@@ -82,38 +82,49 @@ async def test_request_and_remainder_link_to_the_follow_up(net: Network, approve
     assert "follow-up request" not in (await approver.get(path)).text
 
 
-async def test_nothing_is_shown_as_kept_after_the_rejection_is_lifted(net: Network, approver: Visitor) -> None:
+async def test_nothing_is_shown_as_kept_after_the_request_is_reopened(net: Network, approver: Visitor) -> None:
     await net.sync()
     path = await request_deletes(net, "spare")
     await decide(net, approver, path, "reject")
     assert await read_fates(approver, path) == {"spare": "kept"}
-    await decide(net, approver, path, "lift")
+    await decide(net, approver, path, "reopen")
     assert await read_fates(approver, path) == {"spare": "not deleted"}
     for page in (path, path.removesuffix("/review")):
         text = (await approver.get(page)).text
-        assert ">rejection lifted</span>" in text
+        assert ">reopened</span>" in text
         assert ">rejected</span>" not in text
         assert "The next sync proposes" not in text
 
 
-async def test_one_kept_object_is_lifted_alone(net: Network, approver: Visitor) -> None:
+async def test_one_kept_object_is_reopened_alone(net: Network, approver: Visitor) -> None:
     await net.sync()
     path = await request_deletes(net, "spare", "ip2")
     await decide(net, approver, path, "reject")
-    assert f'name="lifted" value="{net.find("spare")}"' in (await approver.get(path)).text
-    form = await approver.form(path) | {"reason": "Retired.", "lifted": net.find("spare")}
+    assert f'name="reopened" value="{net.find("spare")}"' in (await approver.get(path)).text
+    form = await approver.form(path) | {"reason": "Retired.", "reopened": net.find("spare")}
 
-    assert (await approver.send(path, form | {"decision": "lift"})).status_code == 422
-    assert (await approver.send(path, form | {"decision": "lift_selected"})).status_code == 303
+    assert (await approver.send(path, form | {"decision": "reopen"})).status_code == 422
+    assert (await approver.send(path, form | {"decision": "reopen_selected"})).status_code == 303
 
     assert await read_fates(approver, path) == {"spare": "not deleted", "ip2": "kept"}
 
 
-async def test_lifted_rejection_links_to_the_request_that_asks_again(net: Network, approver: Visitor) -> None:
+async def test_several_kept_objects_are_reopened_at_once(net: Network, approver: Visitor) -> None:
+    await net.sync()
+    path = await request_deletes(net, "spare", "ip2")
+    await decide(net, approver, path, "reject")
+    fields = {"decision": "reopen_selected", "reason": "Retired.", "reopened": [net.find("spare"), net.find("ip2")]}
+
+    await approver.send(path, await approver.form(path) | fields)
+
+    assert await read_fates(approver, path) == {"spare": "not deleted", "ip2": "not deleted"}
+
+
+async def test_reopened_request_links_to_the_request_that_asks_again(net: Network, approver: Visitor) -> None:
     await net.sync()
     path = await request_deletes(net, "spare")
     await decide(net, approver, path, "reject")
-    await decide(net, approver, path, "lift")
+    await decide(net, approver, path, "reopen")
     follow_up = await request_follow_up(net)
     assert await read_fates(approver, path) == {"spare": "asked about again"}
     assert f'<a href="{follow_up}">See that request' in (await approver.get(path)).text

@@ -103,13 +103,13 @@ async def test_request_is_titled_by_its_effect_and_decided_after_its_changes(wri
     assert not any(text in page for text in ("Filter changes", "By kind", "danger", "pinned"))
 
 
-async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) -> None:
+async def test_approver_rejects_and_reopens_the_request(writable: WritableSite) -> None:
     path = await _request_approval(writable, "run-rejected")
     async with visitor(writable.server, Role.APPROVER) as user:
         form = await user.form(path) | {"reason": "not today", "decision": "reject"}
         other_plan = await user.send(path, form | {"expected_checksum": "0" * 64})
         assert (other_plan.status_code, "not today" in other_plan.text) == (409, True)
-        for decision, result in (("reject", "Rejected by"), ("lift", "rejection was lifted by")):
+        for decision, result in (("reject", "Rejected by"), ("reopen", "Reopened by")):
             assert f'name="decision" value="{decision}"' in (await user.get(path)).text
             assert (await user.send(path, form | {"decision": decision})).status_code == 303
             page = (await user.get(path)).text
@@ -117,7 +117,7 @@ async def test_approver_rejects_and_lifts_the_rejection(writable: WritableSite) 
             assert not any(style in page for style in ("chip bad", "notice bad"))
 
 
-async def test_approval_from_an_outdated_page_does_not_lift_a_rejection(writable: WritableSite) -> None:
+async def test_approval_from_an_outdated_page_does_not_end_a_rejection(writable: WritableSite) -> None:
     path = await _request_approval(writable, "run-outdated")
     async with visitor(writable.server, Role.APPROVER) as user:
         form = await user.form(path)
@@ -135,7 +135,7 @@ async def test_approval_from_an_outdated_page_is_refused_once_in_the_words_of_th
         page = (await user.send(path, form | {"decision": "approve"})).text
     assert page.count("is already rejected") == 1
     assert "--yes" not in page
-    assert "confirm_lift" not in page
+    assert "/reopen" not in page
 
 
 async def test_errors_on_pages_advise_neither_options_nor_the_api(writable: WritableSite) -> None:

@@ -63,7 +63,7 @@ async def test_operator_decides_on_a_guard_in_their_own_name(site: Installation,
     runs = f"{BASE}/bindings/1/runs"
     async with served(private_dsns, commands=site.context) as api, api.client(Role.OPERATOR) as operator:
         rejection = (await operator.post(f"{runs}/{run.run_id}/reject", json=body | {"only": ["b"]})).json()
-        assert (await operator.post(f"{runs}/{run.run_id}/approve", json=body)).status_code == 409  # It lacks `lift`.
+        assert (await operator.post(f"{runs}/{run.run_id}/approve", json=body)).status_code == 409
         review = (await operator.get(f"{runs}/{rejection['remainder']}/review")).json()
         assert [(change["name"], change["hold"]) for change in review["changes"]] == [("c", "mass_delete")]
         body["expected_checksum"] = review["plan_checksum"]
@@ -98,11 +98,11 @@ async def test_approver_rejects_one_held_change_and_approves_the_other(
         await window.open(f"/bindings/1/runs/{run}/review")
         await expect(page.locator("main")).to_contain_text("deletes 2 objects")
         await window.require_accessible()
-        await page.get_by_label("Reject BuiltinTag d").check()
+        await page.get_by_label("Select BuiltinTag d").check()
         await page.get_by_label("Reason").fill("still in service")
         await page.get_by_role("button", name="Reject selected").click()
 
-        await expect(page.locator("main")).to_contain_text(f"not rejected in {run}")
+        await expect(page.locator("main")).to_contain_text(f"It has some changes of {run}")
         await expect(page.get_by_role("rowheader")).to_have_count(1)
         await page.set_viewport_size({"width": NARROW[0], "height": NARROW[1]})
         await window.require_no_sideways_scroll()

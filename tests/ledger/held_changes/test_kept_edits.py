@@ -76,7 +76,7 @@ async def test_blame_shows_a_kept_edit_for_as_long_as_it_is_kept(net: Network, p
         assert "typed-by-hand" in text
         assert "A mistake." in text
 
-    await net.app.approve(get_request(request), reason="Ask again.", confirm_lift=lambda _: True)
+    await net.app.reopen(get_request(request), reason="Ask again.")
     kept_at = decision.rejection.position
     for at, is_kept in ((kept_at - 1, False), (kept_at, True), (None, False)):
         [blame] = await net.app.blame("LabDevice", "sw1", at=at)
@@ -115,7 +115,7 @@ async def test_another_value_or_a_lift_asks_again(net: Network, cause: str, poli
         edit(net, "sw1", note="newer")
         assert [item.kept_by for item in await check_drift(net.context)] == [None]
     else:
-        await net.app.approve(get_request(request), reason="Ask again.", confirm_lift=lambda _: True)
+        await net.app.reopen(get_request(request), reason="Ask again.")
 
     await net.approve(await net.sync())
 
@@ -195,7 +195,7 @@ async def test_deleted_device_stays_deleted_while_its_cable_keeps_syncing(net: N
     await require_left_alone(net)
 
     assert ("sw1" in net.read(), net.read()[CABLE]["note"]) == (False, "later")
-    await net.app.approve(get_request(request), reason="Ask again.", confirm_lift=lambda _: True)
+    await net.app.reopen(get_request(request), reason="Ask again.")
     await net.approve(await net.sync())
     assert net.read() == before
 

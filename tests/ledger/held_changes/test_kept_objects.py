@@ -9,7 +9,7 @@ from pydantic import SecretStr
 
 from ledger import Application
 from ledger.app.context import Context
-from ledger.app.runs.rejections import Lift
+from ledger.app.runs.rejections import Reopening
 from ledger.app.settings import load_settings
 from ledger.app.sync.status import get_sync
 from ledger.app.tokens import Role
@@ -54,7 +54,7 @@ async def approve(net: Network, token: SecretStr, run_id: str) -> set[str]:
 
 
 @pytest.mark.long
-async def test_kept_object_is_in_sync_until_the_rejection_is_lifted(net: Network, token: SecretStr) -> None:
+async def test_kept_object_is_in_sync_until_the_request_is_reopened(net: Network, token: SecretStr) -> None:
     run_id = await drop_and_reject(net, token, "spare")
     assert await read_state(net) == ("in_sync", 1)
     assert (await net.sync()).plan.dispositions == {"left_alone": 1}
@@ -66,7 +66,7 @@ async def test_kept_object_is_in_sync_until_the_rejection_is_lifted(net: Network
     await net.app.apply(plan.run, expected_checksum=plan.plan_checksum)
     assert await read_state(net) == ("in_sync", 1)
 
-    await net.app.approve(run_id, reason="Gone now.", confirm_lift=lambda _: True, token=token)
+    await net.app.reopen(run_id, reason="Gone now.", token=token)
     assert await read_state(net) == ("pending", 0)
     await net.sync()
     assert await read_state(net) == ("waiting", 0)
@@ -357,7 +357,7 @@ async def test_write_that_needs_the_place_of_a_kept_cable_is_asked_about_once(
     assert (await net.sync()).held_run is None
     assert await read_state(net) == ("rejected", 4)
 
-    await net.app.approve(run_id, reason="Checked.", confirm_lift=lambda _: True, token=token)
+    await net.app.reopen(run_id, reason="Checked.", token=token)
     assert await approve(net, token, get_request(await net.sync())) == {CABLE}
     assert await read_state(net) == ("in_sync", 3)
 
@@ -519,17 +519,17 @@ async def test_rejection_by_name_keeps_one_object_and_its_neighbours_are_asked_a
 
 
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
-async def test_lift_does_not_list_an_object_that_a_later_rejection_keeps(net: Network, token: SecretStr) -> None:
+async def test_reopen_does_not_list_an_object_that_a_later_rejection_keeps(net: Network, token: SecretStr) -> None:
     first = await net.app.reject(await drop_chain(net), reason="In use.", token=token, only=["sw1"])
     await net.app.reject(get_request(await net.sync()), reason="In use too.", token=token, only=["sw3"])
 
     freed: list[str] = []
 
-    def confirm(lift: Lift) -> bool:
-        freed.extend(lift.objects.list_all())
+    def confirm(reopening: Reopening) -> bool:
+        freed.extend(reopening.objects.list_all())
         return True
 
-    await net.app.approve(first.run_id, reason="Ask again.", token=token, confirm_lift=confirm)
+    await net.app.reopen(first.run_id, reason="Ask again.", token=token, confirm=confirm)
     assert {"LabDevice 'sw1'", "LabDevice 'sw2'"} <= set(freed)
     assert "LabDevice 'sw3'" not in freed
 
@@ -645,7 +645,7 @@ async def test_forged_relations_free_no_object_of_a_rejected_request(
 
 @pytest.mark.long
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
-async def test_reject_names_the_undecided_objects_and_a_lift_names_all_that_it_frees(
+async def test_reject_names_the_undecided_objects_and_reopen_names_all_that_it_frees(
     net: Network, token: SecretStr
 ) -> None:
     run_id = await drop_chain(net)
@@ -653,14 +653,14 @@ async def test_reject_names_the_undecided_objects_and_a_lift_names_all_that_it_f
     output = net.cli.expect(0, "reject", run_id, "--only", "sw1", "--reason", "In use", **approver)
     assert "ask again about deleting them:\n  LabDevice 'sw2'\n  LabDevice 'sw3'\n  LabCable 'c3'\n" in output
 
-    output = net.cli.expect(64, "approve", run_id, "--reason", "Retired", **approver)  # Nobody confirms the lift.
+    output = net.cli.expect(64, "reopen", run_id, "--reason", "Retired", **approver)  # Nobody confirms it.
     for name in ("LabDevice 'sw1'", f"LabCable '{CABLE}'", "LabRack 'r1'", "LabDevice 'sw2'"):
         assert f"  {name}\n" in output
     assert "exempt objects can be deleted without approval" in output
 
 
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
-async def test_dashboard_names_the_undecided_objects_and_what_a_lift_frees(
+async def test_dashboard_names_the_undecided_objects_and_what_reopening_frees(
     net: Network, token: SecretStr, private_dsns: dict[str, str]
 ) -> None:
     net.delete("sw1", "sw2", "spare", hold=False)

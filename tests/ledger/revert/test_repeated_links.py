@@ -72,7 +72,7 @@ async def test_mistake_waits_until_it_is_rejected_and_can_be_approved_after_all(
     assert (await net.sync()).exit_code is ExitCode.DONE
     assert net.read() == restored
 
-    await net.app.approve(get_request(request), reason="Ask again.", confirm_lift=lambda _: True)
+    await net.app.reopen(get_request(request), reason="Ask again.")
     await net.approve(await expect_request(net))
     assert net.read() != restored
     assert (await net.sync()).exit_code is ExitCode.DONE

@@ -161,7 +161,7 @@ async def test_lifted_rejection_asks_again(site: Installation) -> None:
     await sync_and_revert(site, WRONG)
     request = get_request(await sync(site, WRONG))
     await site.app.reject(request, reason="Still wrong.")
-    await site.app.approve(request, reason="Ask again.", confirm_lift=lambda _: True)
+    await site.app.reopen(request, reason="Ask again.")
 
     assert (await sync(site, WRONG)).exit_code is ExitCode.APPROVAL_MISSING
     assert site.read() == OLD

@@ -29,7 +29,7 @@ def test_new_switch_is_grouped_with_its_port_and_cable_but_not_under_its_site() 
         create("Prefix", {"namespace": namespace} | prefix, prefix, one("namespace", "IpamNamespace", name="default")),
     ]
     listing = ChangeList(operations, [])
-    changes = listing.build_grouped_changes(listing.group_by_parent(listing.filter("", None, None)))
+    changes = listing.build_grouped_changes(listing.list_grouped(listing.filter("", None, None), "parent"))
     assert [(change.parent and change.parent.name, change.kind) for change in changes] == [
         ("ams / new", "Device"),
         ("ams / new", "Cable"),

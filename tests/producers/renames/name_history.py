@@ -231,7 +231,7 @@ class NameHistory:
         for run_id in self._rejected:
             approval = (await self.sheets.app.get_run(run_id)).approval
             if approval is not None and approval.state == "rejected":
-                await self.sheets.app.approve(run_id, reason="Ask again.", confirm_lift=lambda _: True)
+                await self.sheets.app.reopen(run_id, reason="Ask again.")
         await self.sync()
         for _ in range(_MAX_ROUNDS):
             if not await self.decide(chance_of_approval=1):

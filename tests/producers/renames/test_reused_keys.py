@@ -55,7 +55,7 @@ async def test_name_stays_outgoing_from_a_lifted_rejection_until_the_next_pass(
     held = await sync(site, "east", later)
     assert held is not None
     await site.app.reject(held, reason="not now")
-    await site.app.approve(held, reason="right after all", confirm_lift=lambda _: True)
+    await site.app.reopen(held, reason="right after all")
     await sync(site, "west", {"a": "third"})
     assert await list_claimants() == ["east"]
 

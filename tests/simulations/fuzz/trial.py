@@ -310,7 +310,7 @@ class Trial:
     async def _lift_rejections(self) -> None:
         for run_id in await self._list_requests("rejected"):
             token = self._installation.token
-            await self._person.approve(run_id, reason="Ask again.", confirm_lift=lambda _: True, token=token)
+            await self._person.reopen(run_id, reason="Ask again.", token=token)
             self._count("lifted")
         self._checks.note_lifted_rejections()
 

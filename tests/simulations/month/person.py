@@ -138,9 +138,7 @@ class Person:
             await self._look_up_owners(changes)
             if all(self._is_right(source, change, nodes) for change in changes):
                 self._note("lifts the rejection of", changes)
-                await self._api.approve(
-                    run, reason="It is right after all.", confirm_lift=lambda _: True, token=self._token
-                )
+                await self._api.reopen(run, reason="It is right after all.", token=self._token)
 
     async def lift_mixed_rejections(self, source: str, nodes: Nodes) -> None:
         """Lift each rejection with a right delete among other changes, if a rule lets her decide on deletes again."""
@@ -153,7 +151,7 @@ class Person:
             deletes = [change for change in changes if change.change.action == "delete"]
             if any(self._is_right(source, delete, nodes) for delete in deletes):
                 self._note("lifts the rejection of", changes)
-                await self._api.approve(run, reason="Ask again.", confirm_lift=lambda _: True, token=self._token)
+                await self._api.reopen(run, reason="Ask again.", token=self._token)
 
     async def _reject(self, run: str, changes: list[Held], *, whole: bool) -> str | None:
         """Reject some changes of a request, and return the run that has the rest."""

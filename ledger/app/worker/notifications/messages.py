@@ -128,7 +128,7 @@ def _describe_column(column: UnmappedColumn) -> str:
 def describe_rejection(sync: SyncStatus, run_id: str) -> Notification:
     """Return the message for a rejected run whose changes the source still asks for."""
     if run_id in sync.rejected_runs:
-        predicate = f"still asks for the rejected changes of run {run_id}. Correct the source, or lift the rejection."
+        predicate = f"still asks for the rejected changes of run {run_id}. Correct the source, or reopen the request."
     else:
         objects = format_count(sync.kept_by_run[run_id], "object")
         predicate = f"keeps {objects} that its source no longer has, because a person has rejected run {run_id}."

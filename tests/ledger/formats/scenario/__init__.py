@@ -34,7 +34,7 @@ def play_scenario(cli: CommandLine, admin_dsn: str, saved_runs: Path) -> None:
     confirmations.reject_mass_delete(cli)
     confirmations.find_deleted_tag(cli)
     confirmations.overwrite_edit_in_advance(cli)
-    confirmations.lift_one_keep(cli)
+    confirmations.reopen_one_keep(cli)
     confirmations.override_keep_in_document(cli)
     confirmations.repeat_reverted_change(cli)
     confirmations.confirm_doubted_match(cli)

@@ -1,7 +1,7 @@
 """The steps of the scenario in which an approver decides. The first one makes deletes need approval."""
 
 from ledger.core.exit_codes import ExitCode
-from tests.ledger.formats.scenario.lab import DESTINATION, PORT_ENTRY, find_waiting_run, sync_switches, write_source
+from tests.ledger.formats.scenario.lab import DESTINATION, PORT_ENTRY, find_waiting_run, reopen, sync_switches, write_source
 from tests.support.harness.cli import CommandLine
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.logged_source import LoggedServer
@@ -29,7 +29,7 @@ def decide_on_deletes(cli: CommandLine) -> None:
     sync("abcdxy", ExitCode.APPROVAL_MISSING)
     run_id = find_waiting_run(cli)
     cli.expect(ExitCode.DONE, "reject", run_id, "--reason", "still in use")
-    cli.expect(ExitCode.DONE, "approve", run_id, "--reason", "rejected by mistake", "--yes")
+    reopen(cli, run_id, "--reason", "rejected by mistake")
 
 
 def retire_devices(cli: CommandLine) -> None:

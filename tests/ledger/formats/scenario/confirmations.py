@@ -87,8 +87,8 @@ def overwrite_edit_in_advance(cli: CommandLine) -> None:
     cli.expect(ExitCode.DONE, "sync", "--config-file", config_file, "--yes", "--overwrite-edits")
 
 
-def lift_one_keep(cli: CommandLine) -> None:
-    """Keep the deletion of two ports, and lift one keep. The held lines have ``recreates`` and ``new_peer_ids``."""
+def reopen_one_keep(cli: CommandLine) -> None:
+    """Keep the deletion of two ports, and end one keep. The held lines have ``recreates`` and ``new_peer_ids``."""
     nodes = cli.sandbox.store.default_branch.nodes
     earlier_ids = set(nodes)
     sync_switches(cli, "annex", ExitCode.DONE, devices="ab", ports="ab")
@@ -98,7 +98,7 @@ def lift_one_keep(cli: CommandLine) -> None:
     sync_switches(cli, "annex", ExitCode.APPROVAL_MISSING, devices="ab", ports="ab")
     run_id = find_waiting_run(cli)
     cli.expect(ExitCode.DONE, "reject", run_id, "--reason", "both are unplugged")
-    cli.expect(ExitCode.DONE, "approve", run_id, "--only", "annex-a", "--reason", "this one is back", "--yes")
+    reopen(cli, run_id, "--only", "annex-a", "--reason", "this one is back")
 
 
 def override_keep_in_document(cli: CommandLine) -> None:

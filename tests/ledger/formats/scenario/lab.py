@@ -59,3 +59,9 @@ def find_node_id(cli: CommandLine, name: str) -> str:
 
 def find_waiting_run(cli: CommandLine) -> str:
     return next(str(run["run_id"]) for run in cli.read(ExitCode.DONE, "runs") if run["state"] == "waiting")
+
+
+def reopen(cli: CommandLine, run_id: str, *options: str) -> None:
+    """End a rejection with the command of the installed release. Up to 1.0.0rc5, that is ``approve``."""
+    has_reopen = cli.run("reopen", "--help").returncode == ExitCode.DONE
+    cli.expect(ExitCode.DONE, "reopen" if has_reopen else "approve", run_id, *options, "--yes")

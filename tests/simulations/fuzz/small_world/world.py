@@ -116,7 +116,7 @@ class World:
 
     async def lift(self, request: Request) -> None:
         token = self._select_token(request)
-        await self._person.approve(request.run_id, reason="Ask again.", confirm_lift=lambda _: True, token=token)
+        await self._person.reopen(request.run_id, reason="Ask again.", token=token)
 
     def _select_token(self, request: Request) -> SecretStr | None:
         """Return the token only if the request needs it, so that every confirmation is shown to work without one."""

@@ -1,9 +1,9 @@
-"""``--only`` selects the same changes in ``reject`` and ``approve``, and one keep can be lifted alone."""
+"""``--only`` selects the same changes in every decision, and one keep can be reopened alone."""
 
 import pytest
 
 from ledger.app.reports.audit import verify
-from ledger.app.runs.rejections import Lift, RejectedObjects
+from ledger.app.runs.rejections import RejectedObjects, Reopening
 from ledger.app.sync.status import get_sync
 from ledger.core.errors import RefusalError, UsageError
 from ledger.core.exit_codes import ExitCode
@@ -35,13 +35,13 @@ async def keep_edits(net: Network, *names: str) -> str:
     return run_id
 
 
-async def lift(net: Network, run_id: str, *only: str) -> RejectedObjects:
-    shown: list[Lift] = []
-    await net.app.approve(run_id, reason="Over.", only=only, confirm_lift=lambda lift: not shown.append(lift))
+async def reopen(net: Network, run_id: str, *only: str) -> RejectedObjects:
+    shown: list[Reopening] = []
+    await net.app.reopen(run_id, reason="Over.", only=only, confirm=lambda seen: not shown.append(seen))
     return shown[0].objects
 
 
-async def test_one_kept_edit_is_lifted_alone(net: Network) -> None:
+async def test_one_kept_edit_is_reopened_alone(net: Network) -> None:
     run_id = await keep_edits(net, "sw1", "sw2")
 
     output = net.cli.expect(ExitCode.DONE, "reopen", run_id, "--only", "sw1", "--reason", "Over.", "--yes")
@@ -55,7 +55,7 @@ async def test_one_kept_edit_is_lifted_alone(net: Network) -> None:
     assert all(report.is_intact for report in (await verify(net.context)).reports)
 
 
-async def test_whole_lift_names_every_edit(net: Network) -> None:
+async def test_whole_reopening_names_every_edit(net: Network) -> None:
     run_id = await keep_edits(net, "sw1", "sw2")
 
     output = net.cli.expect(ExitCode.DONE, "reopen", run_id, "--reason", "Over.", "--yes")
@@ -64,36 +64,36 @@ async def test_whole_lift_names_every_edit(net: Network) -> None:
     assert "LabDevice 'sw2': the manual edit" in output
 
 
-async def test_lifting_the_last_keep_ends_the_rejection(net: Network) -> None:
+async def test_reopening_the_last_keep_ends_the_rejection(net: Network) -> None:
     run_id = await keep_edits(net, "sw1", "sw2", "sw3")
-    await lift(net, run_id, "sw1")
-    await lift(net, run_id, "sw2")
+    await reopen(net, run_id, "sw1")
+    await reopen(net, run_id, "sw2")
     with pytest.raises(UsageError, match="no rejection in force for 'sw1'"):
-        await lift(net, run_id, "sw1")
+        await reopen(net, run_id, "sw1")
 
-    await lift(net, run_id, "sw3")
+    await reopen(net, run_id, "sw3")
 
     approval = (await net.app.get_run(run_id)).approval
     assert approval.state == "lifted"
     assert [decision.targets for decision in approval.lifts] == [[net.find("sw1")], [net.find("sw2")], []]
 
 
-async def test_only_approves_nothing_of_a_waiting_request(net: Network) -> None:
+async def test_reopen_approves_nothing_of_a_waiting_request(net: Network) -> None:
     run_id = await request_overwrites(net, "sw1", "sw2")
 
-    with pytest.raises(RefusalError, match="nothing to lift"):
-        await lift(net, run_id, "sw1")
+    with pytest.raises(RefusalError, match="nothing to reopen"):
+        await reopen(net, run_id, "sw1")
 
     assert (await net.app.get_run(run_id)).state == "waiting"
 
 
 @pytest.mark.parametrize("only", [(), ("sw1", "sw5")])
-async def test_lifted_switch_is_freed_with_its_parts(net: Network, only: tuple[str, ...]) -> None:
+async def test_reopened_switch_is_freed_with_its_parts(net: Network, only: tuple[str, ...]) -> None:
     net.delete("sw1", "c1", "ip", "sw5")
     request = await net.sync()
     await net.reject(request, *only)
 
-    freed = await lift(net, get_request(request), "sw1")
+    freed = await reopen(net, get_request(request), "sw1")
 
     assert set(freed.kept) >= {"LabDevice 'sw1'", f"LabCable '{CABLE}'"}
     assert "LabDevice 'sw5'" not in freed.kept
@@ -108,7 +108,7 @@ async def test_switch_selects_the_edits_of_its_components(net: Network) -> None:
     run_id = await request_overwrites(net, "sw3:lag", "sw4:lag", "sw5:lag")
 
     result = await net.app.reject(run_id, reason="They stay.", only=["sw3", "sw4"])
-    freed = await lift(net, run_id, "sw4")
+    freed = await reopen(net, run_id, "sw4")
 
     assert set(result.rejection.targets) == {net.find("sw3:lag"), net.find("sw4:lag")}
     assert freed.changes == ["LabLag 'sw4:lag': the manual edit of `note`"]

@@ -1,6 +1,6 @@
 """Work out what ``reopen --only`` frees of a rejection (ADR 0032).
 
-Suppose that grace has kept sw1 and sw2, and now lifts only sw1. That frees the delete of sw1 and of its parts, and
+Suppose that grace has kept sw1 and sw2, and now reopens only sw1. That frees the delete of sw1 and of its parts, and
 whatever was rejected only for the sake of sw1. The event ``rejection.lifted`` lists all of these changes, so its
 readers need not repeat this search.
 """
@@ -24,16 +24,35 @@ from ledger.store.ledger import Ledger
 
 
 class FreedChanges(NamedTuple):
-    """The targets of a lift, and their names. There are no targets if the whole rejection is lifted."""
+    """The targets of a reopening, and their names. There are no targets if the whole request is reopened."""
 
     targets: Sequence[TargetId]
     objects: RejectedObjects
 
 
+def build_rejected_error(approval: Approval) -> CommandRefusedError:
+    """Return the refusal to approve a request that a person has rejected, as a whole or in part."""
+    run_id = approval.run_id
+    if approval.state == "lifted":
+        message = f"Run {run_id} was rejected, and `reopen` has already ended that rejection."
+        next_action = "sync again, and decide on the new request that `apply-ledger status` then lists"
+        page_advice = "decide on the request that the next sync makes"
+    else:
+        message = f"Run {run_id} is already rejected, so nothing was approved."
+        next_action = f"to end the rejection, run `apply-ledger reopen {run_id} --reason TEXT` (`/reopen` in the API)"
+        page_advice = "read the reason for the rejection below, and reopen the request if you disagree"
+    if approval.remainder:
+        next_action += f"; the changes that were not rejected have moved to run {approval.remainder}"
+    error = CommandRefusedError(
+        message, checked="the state of the run", expected="waiting", found="rejected", next_action=next_action
+    )
+    return error.with_page_advice(page_advice)
+
+
 def build_not_rejected_error(approval: Approval) -> CommandRefusedError:
-    """Return the refusal to lift a request that is not rejected."""
+    """Return the refusal to reopen a request that is not rejected."""
     return CommandRefusedError(
-        f"Run {approval.run_id} has no rejection in force, so there is nothing to lift.",
+        f"Run {approval.run_id} has no rejection in force, so there is nothing to reopen.",
         checked="the state of the run",
         expected="rejected",
         found=approval.state,
@@ -42,7 +61,7 @@ def build_not_rejected_error(approval: Approval) -> CommandRefusedError:
 
 
 async def find_freed_changes(ledger: Ledger, binding_id: int, approval: Approval, only: Sequence[str]) -> FreedChanges:
-    """Return what lifting a rejection frees. If ``only`` has any terms, the lift is limited to what they select.
+    """Return what reopening a request frees. If ``only`` has any terms, that is limited to what they select.
 
     Raises:
         CommandRefusedError: ``only`` has terms, and the request is not rejected.
@@ -83,7 +102,7 @@ def _find_companions(
     # The parts of a kept object, and what a rejection by name has kept for its sake alone.
     companions = {change.target for change in changes if change.line and not selected.isdisjoint(change.line.part_of)}
     if approval.rejection is not None and approval.rejection.targets:
-        named = approval.rejection.named.difference(*(lift.targets for lift in approval.partial_lifts))
+        named = approval.rejection.named.difference(*(earlier.targets for earlier in approval.partial_lifts))
         companions |= find_kept_with(named, changes) - find_kept_with(named - selected, changes)
 
     # The ports of a switch start their grace period with it.
