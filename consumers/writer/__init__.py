@@ -26,7 +26,7 @@ This package, ``ledger.store`` and ``ledger.projections`` use the following term
 - A plan is *stale* once a later plan from the same source has been applied. A separate check tests whether a plan is
   *fresh*, which means that Infrahub still has the values that the planner saw.
 - A *hold* is a reason why a plan must wait for a person. A *request* is the event that asks for the decision.
-- If some changes of a waiting plan are rejected or withdrawn, the other changes keep waiting as a new run, the
-  *remainder*.
+- If some changes of a waiting plan are approved, rejected or withdrawn, the other changes keep waiting as a new run,
+  the *remainder*.
 - *Delivery* applies a plan to a new branch. The *proposal* is the Proposed Change for that branch.
 """

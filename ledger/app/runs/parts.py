@@ -20,6 +20,9 @@ from ledger.core.text import format_count, join_examples
 from ledger.database.log import BindingRow
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.lifecycle.approvals import Approval
+from ledger.lifecycle.field_changes import find_field_changes, get_old_values
+from ledger.lifecycle.field_rules import match_field_rules
+from ledger.lifecycle.held_changes import only_undoes_edits
 from ledger.plan.changes import Change
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
@@ -49,7 +52,7 @@ async def split_selection(context: Context, row: BindingRow, approval: Approval,
     targets = await asyncio.to_thread(find_targets_to_approve, plan, selection, approval)
     if not any(change.needs_decision for change in changes if change.target not in targets):
         return None
-    approval = await _apply_stricter_rules(context, row, approval, changes)
+    approval = await _apply_stricter_rules(context, row, approval, plan)
     return await store_split(ledger, row.id, approval, plan, targets)
 
 
@@ -77,13 +80,13 @@ def find_targets_to_approve(plan: PlanArtifact, selection: DecidedChanges, appro
 
 def _index_deleted_parts(changes: Sequence[Change]) -> dict[TargetId, list[TargetId]]:
     """Return the removals that go with each delete, such as those of a switch's cables."""
+    # An edited plan could call any write a part of another, to have it approved unseen.
+    removals = {change.target: change for change in changes if change.action not in ("create", "update")}
     parts: dict[TargetId, list[TargetId]] = defaultdict(list)
-    for change in changes:
-        # An edited plan could call any write a part, to have it approved unseen.
-        if change.line is None or change.action in ("create", "update"):
-            continue
-        for whole in change.line.part_of:
-            parts[whole].append(change.target)
+    for removal in removals.values():
+        for whole in removal.line.part_of if removal.line else ():
+            if whole in removals:
+                parts[whole].append(removal.target)
     return dict(parts)
 
 
@@ -139,20 +142,30 @@ def _build_wider_error(approval: Approval, further: Sequence[Change], only: Sequ
     return error
 
 
-async def _apply_stricter_rules(
-    context: Context, row: BindingRow, approval: Approval, changes: Sequence[Change]
-) -> Approval:
-    """Return a request for a confirmation as one for an approver, if the rules have become stricter since.
+async def _apply_stricter_rules(context: Context, row: BindingRow, approval: Approval, plan: PlanArtifact) -> Approval:
+    """Return a request for a confirmation as one for an approver, if the whole of it has come under a rule since.
 
     Admission would find that out for the whole request, but would measure each part by itself.
     """
     request = approval.request
     if request.needs_approver:
         return approval
-    policy = await predict_policy(context, row.binding)  # The recorded policy may be behind.
-    required = policy.get_approval_policy(request.source)
-    holds = await asyncio.to_thread(match_approval_rules, changes, policy.reach, required, policy.max_deletes)
-    if not holds:
+    rule_holds = await _match_rules(context, row, request.source, plan)
+    if not rule_holds:
         return approval
-    stricter = request.model_copy(update={"needs_approver": True, "holds": [*holds, *request.holds]})
-    return approval.model_copy(update={"request": stricter})
+    holds = [*rule_holds, *request.holds]
+    stricter = {"needs_approver": True, "holds": holds, "only_undoes_edits": only_undoes_edits(plan, holds)}
+    return approval.model_copy(update={"request": request.model_copy(update=stricter)})
+
+
+async def _match_rules(context: Context, row: BindingRow, source: str, plan: PlanArtifact) -> list[Hold]:
+    policy = await predict_policy(context, row.binding)  # The recorded policy may be behind.
+    required = policy.get_approval_policy(source)
+    changes, old_values = plan.content.changes, get_old_values(plan)
+    holds = await asyncio.to_thread(match_approval_rules, changes, policy.reach, required, policy.max_deletes)
+    field_changes = await asyncio.to_thread(find_field_changes, changes, old_values, required, policy.reach)
+    if field_changes:
+        ledger = await context.get_ledger()
+        usage = None if old_values is None else await ledger.approvals.read_field_usage(row.id, source)
+        holds |= match_field_rules(field_changes, required, usage)
+    return list(holds)

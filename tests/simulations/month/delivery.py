@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from consumers.writer import narrowing
+from consumers.writer import parts
 from consumers.writer.settings import Failpoint
 from consumers.writer.writer import BindingWriter
 from ledger import Application, PlanOptions
@@ -106,7 +106,7 @@ class Delivery:
         monkeypatch.setattr(local_writer, "create_writer", self._create_mortal_writer)
         self._observe_shortcuts(monkeypatch)
         numbers = itertools.count(1)
-        for module in (run_directory, narrowing):  # Random run ids would make a seed unrepeatable.
+        for module in (run_directory, parts):  # Random run ids would make a seed unrepeatable.
             monkeypatch.setattr(module, "generate_run_id", lambda now: f"20260101T0000-{next(numbers):08x}")
 
     async def run_pass(self, source: Source) -> PassReport:
