@@ -99,3 +99,7 @@ async def list_questions(team: ApprovalTeam) -> dict[str, bool]:
 
 async def find_request(team: ApprovalTeam, names: str) -> str:
     return next(run for run, listed in (await team.list_requests()).items() if listed == names)
+
+
+async def require_intact(team: ApprovalTeam) -> None:
+    assert all(report.is_intact for report in (await team.site.app.verify()).reports)

@@ -1,7 +1,14 @@
 """The steps of the scenario in which an approver decides. The first one makes deletes need approval."""
 
 from ledger.core.exit_codes import ExitCode
-from tests.ledger.formats.scenario.lab import DESTINATION, PORT_ENTRY, find_waiting_run, reopen, sync_switches, write_source
+from tests.ledger.formats.scenario.lab import (
+    DESTINATION,
+    PORT_ENTRY,
+    find_waiting_run,
+    reopen,
+    sync_switches,
+    write_source,
+)
 from tests.support.harness.cli import CommandLine
 from tests.support.plans.planning import entry, mapped, write_config
 from tests.support.servers.logged_source import LoggedServer
