@@ -11,9 +11,12 @@ from dataclasses import dataclass
 import httpx
 import pytest
 from playwright.async_api import expect
+from pydantic import SecretStr
 
+from ledger import Application, Settings
 from ledger.app.context import Context
 from ledger.app.tokens import Role
+from ledger.core.errors import WiderSelectionError
 from tests.support.harness.cli import CommandLine, run_main
 from tests.support.harness.installation import context
 from tests.support.servers.logged_source import LoggedServer, serve_sites
@@ -83,16 +86,6 @@ async def campus(
     async with served(private_dsns, commands=context) as server:
         cli.variables["APPLY_LEDGER_APPROVER_TOKEN"] = server.tokens[Role.APPROVER]
         yield Campus(cli, netbox, server)
-
-
-@pytest.fixture(params=["local", "remote"])
-async def terminal(request: pytest.FixtureRequest, campus: Campus) -> AsyncIterator[dict[str, str]]:
-    """Yield the variables of an approver on the ledger's host, or on another one."""
-    if request.param == "local":
-        yield {}
-        return
-    async with listening(campus.server) as origin:
-        yield {"APPLY_LEDGER_SERVER": origin, "APPLY_LEDGER_TOKEN": campus.server.tokens[Role.APPROVER]}
 
 
 @pytest.fixture
@@ -185,6 +178,19 @@ async def test_api_names_the_needed_changes_and_approves_them_when_they_are_sele
     assert campus.read_changed() == {"ams": "F1"}
 
 
+async def test_client_on_another_host_gets_the_needed_changes_with_the_refusal(campus: Campus) -> None:
+    request = campus.request(is_shared=True)
+    token = SecretStr(campus.server.tokens[Role.APPROVER])
+
+    async with listening(campus.server) as origin, Application.open(Settings(server=origin, token=token)) as remote:
+        with pytest.raises(WiderSelectionError) as refusal:
+            await remote.approve(request, reason="ok", only_actor="ben")
+        await remote.approve(request, reason="ok", only=refusal.value.only)
+
+    assert ["'ams'" in name for name in refusal.value.further] == [True]
+    assert campus.read_changed() == {"ams": "F1"}
+
+
 @pytest.mark.parametrize(
     ("is_rejected", "action", "body"),
     [
@@ -229,10 +235,8 @@ async def test_list_is_grouped_by_ticket_and_stays_so_while_it_is_filtered(campu
     filtered = await approver.send(grouped, await approver.form(grouped) | {"filter": "yes", "text": "ams"})
 
     listing = page.partition('id="list"')[2]
-    assert re.findall(r'aria-label="Select (?:all of|LocationSite) (\S+)', listing) == [
-        *("INC-1", 'ams"', "INC-2", 'ber"'),
-        *("No", 's0"', 's1"'),
-    ]
+    rows = re.findall(r'aria-label="Select (?:all of|LocationSite) ([^"]+)"', listing)
+    assert rows == ["INC-1 by ben", "ams", "INC-2 by ana", "ber", "No ticket by script", "s0", "s1"]
     assert filtered.headers["location"] == f"{path}?text=ams&group=ticket#list"
 
 
@@ -256,7 +260,26 @@ async def test_page_after_a_rejection_names_what_it_covers(campus: Campus, appro
 
     page = html.unescape((await approver.get(response.headers["location"])).text)
     notice = page.partition("covers:")[2].partition("</section>")[0]
-    assert re.findall(r"LocationSite '(\w+)'", notice) in (["s0", "s1"], ["s1", "s0"])
+    assert sorted(re.findall(r"LocationSite '(\w+)'", notice)) == ["s0", "s1"]
+
+
+async def test_operator_can_keep_an_edit_of_a_protected_field_but_not_overwrite_it(campus: Campus) -> None:
+    campus.cli.sync()
+    store, branch = campus.cli.sandbox.store, campus.cli.branch
+    [ams] = [key for key, node in store.branches[branch].nodes.items() if node.values.get("name") == "ams"]
+    store.update(ams, {"facility": "by hand"}, branch=branch)
+    campus.cli.sync(code=7)
+    path = review_path(campus.find_waiting())
+
+    async with visitor(campus.server, Role.OPERATOR) as operator:
+        page = (await operator.get(path)).text
+        form = await operator.form(path) | {"reason": "INC-9"}
+        overwritten = await operator.send(path, form | {"decision": "approve"})
+        kept = await operator.send(path, form | {"decision": "reject"})
+
+    assert re.findall(r'name="decision" value="(\w+)"', page) == ["reject"]
+    assert overwritten.status_code == 403
+    assert kept.status_code == 303
 
 
 # A browser

@@ -7,6 +7,7 @@ from tests.ledger.formats.scenario.lab import (
     DESTINATION,
     find_node_id,
     find_waiting_run,
+    reopen,
     sync_switches,
     write_source,
     write_tags,
