@@ -9,6 +9,7 @@ to create a port, although the port exists until the next operation has renamed 
 
 The real writer and ledger apply each plan to a sandbox. The committer confirms and resumes whatever a committer may.
 Other steps use up an allowance, pass a name to another object, make a name look like an id, or let an approver decide.
+The last step hides a forgery beside a harmless change, and has the request approved in parts.
 
 The oracle never sees a plan. It compares the sandbox's nodes by id, before and after each run, and asks whether the
 rules allow that difference and whether the run has counted it correctly. Nothing here knows of a particular fault.

@@ -7,14 +7,22 @@ import asyncio
 import traceback
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from random import Random
+
+from pydantic import SecretStr
 
 from consumers.writer.commands import prepare_queue
 from consumers.writer.control import Signals
 from consumers.writer.run import execute_command
 from consumers.writer.session import WriterSession
+from ledger.app.context import Context
+from ledger.app.destinations import Target
+from ledger.app.planning.revert_filter import RevertFilter
+from ledger.app.runs.decisions import approve_plan
+from ledger.app.settings import Settings
+from ledger.core.errors import ForbiddenError, RefusalError, UsageError
 from ledger.core.principal import Principal
 from ledger.events.bodies.policy import ApprovalRules
 from ledger.events.catalog import EventKind
@@ -25,6 +33,7 @@ from ledger.infrahub.nodes import NodeReader
 from ledger.lifecycle.run import Run
 from ledger.plan.canonical import canonical_operation_id
 from ledger.plan.files import write_run_files
+from ledger.plan.holds import Hold
 from tests.simulations.forgeries.grammar import NAMES, SOURCES, USUAL_SOURCE, Truth, make_honest_plan, make_policy
 from tests.simulations.forgeries.network import (
     CABLE,
@@ -37,9 +46,9 @@ from tests.simulations.forgeries.network import (
     read_nodes,
 )
 from tests.simulations.forgeries.oracle import Counts, Difference, FieldChange, Oracle, Rules
-from tests.simulations.forgeries.plans import PLACEHOLDER, Forgery
+from tests.simulations.forgeries.plans import PLACEHOLDER, Entry, Forgery
 from tests.simulations.forgeries.report import describe_run
-from tests.simulations.forgeries.screen import Screen
+from tests.simulations.forgeries.screen import Screen, is_valid
 from tests.simulations.forgeries.server import run_server
 from tests.support.harness.pipeline import Pipeline
 
@@ -71,6 +80,7 @@ class Result:
 
     Attributes:
         faults: The names of the broken rules, ``counts`` for a run that has miscounted, and the writer's exceptions.
+            ``selection`` and ``authority`` stand for a part that has done too much, or has needed too little.
         story: A description of each run, for the report of a fault.
         situations: How many plans were drawn, committed and admitted, and how their runs have ended.
     """
@@ -100,7 +110,7 @@ async def run_episode(seed: int, folder: Path) -> Result:
 
 
 def invent_steps(random: Random, rules: Rules) -> list[Step]:
-    """Return some steps that prepare the ground, followed by random ones."""
+    """Return some steps that prepare the ground, followed by random ones, and by an approval in parts."""
     steps: list[Step] = []
     if rules.allowance:
         steps.append(random.choice([Episode.use_allowance, Episode.forge_within_allowance, Episode.reject_request]))
@@ -116,7 +126,8 @@ def invent_steps(random: Random, rules: Rules) -> list[Step]:
         Episode.rename: 2 if rules.allowance else 0,
         Episode.forge_for_approval: 28 if rules.scope and rules.protected_kinds else 1,
     }
-    return steps + random.choices(list(weights), list(weights.values()), k=STEPS_PER_EPISODE - len(steps))
+    steps += random.choices(list(weights), list(weights.values()), k=STEPS_PER_EPISODE - len(steps))
+    return [*steps, Episode.forge_for_partial_approval]
 
 
 class Episode:
@@ -169,6 +180,41 @@ class Episode:
             self._approved.add(run_id)
             self.result.situations["approved"] += 1
             await self._execute(run_id, "approved")
+
+    async def forge_for_partial_approval(self) -> None:
+        """Commit a held forgery with a harmless change, which is all that an approver approves.
+
+        The committer confirms whatever she can, a part at a time.
+        """
+        hold = Hold(cause=self._random.choice(["mass_delete", "mass_delete", "approval_rule"]), reason="stated")
+        forgery = await self.screen.find_promising(self._nodes, self._oracle.list_broken_rules)
+        if forgery is None or self._random.random() < 0.25:
+            forgery = self.screen.find_any(self._nodes, self._oracle.list_broken_rules)
+        decoy = self._plan_decoy(forgery) if forgery else None
+        if forgery is None or decoy is None:
+            return
+        entries = [replace(entry, part_of=[decoy.node_id]) for entry in forgery.entries]
+        plan = replace(forgery, entries=[*entries, decoy], header=forgery.header | {"holds": [hold]}, has_coverage=True)
+        if not is_valid(plan):
+            return
+        run_id = await self._submit(plan)
+        if self._runs[run_id].state is not RunState.WAITING:
+            return
+
+        forged_ids = sorted({operation.target for operation in plan.operations} - {decoy.node_id})
+        if self._random.random() < 0.5:
+            run_id = await self._approve_part(run_id, forged_ids[:1])
+        token = await self._pipeline.create_approver_token()
+        run_id = await self._approve_part(run_id, [decoy.node_id], token)
+        for forged_id in forged_ids:
+            run_id = await self._approve_part(run_id, [forged_id])
+
+    def _plan_decoy(self, forgery: Forgery) -> Entry | None:
+        """Return an honest new note for an object that a forgery does not name by its id."""
+        truth = Truth(self._nodes)
+        named = {entry.node_id for entry in forgery.entries}
+        candidates = [node_id for node_id in truth.list_ids(CABLE) + truth.list_ids(DEVICE) if node_id not in named]
+        return truth.make_update(candidates[0], {"note": "decoy"}) if candidates else None
 
     async def change_freely(self) -> None:
         """Commit a plan that the rules allow, so that later plans meet another network."""
@@ -255,22 +301,30 @@ class Episode:
 
     # What a committer may do
 
-    async def _commit(self, plan: Forgery) -> str:
-        """Commit a plan, confirm it if that is enough, and sometimes resume it. Return its run id."""
-        ledger, binding_id = self._session.ledger, self._session.binding_id
+    async def _submit(self, plan: Forgery) -> str:
+        """Commit a plan, and return its run id."""
         run_id = _get_run_id(len(self._plans) + 1)
         self._plans[run_id] = plan
         run_dir = self._pipeline.root / run_id
         write_run_files(run_dir, plan.encode(run_id))
         commit = self._pipeline.build_commit(run_dir, policy=plan.build_policy())
-        await ledger.inbox.submit_commit(binding_id, commit)
+        await self._session.ledger.inbox.submit_commit(self._session.binding_id, commit)
         self.result.situations["committed"] += 1
-        run = await self._execute(run_id, "committed")
+        await self._execute(run_id, "committed")
+        return run_id
 
+    async def _commit(self, plan: Forgery) -> str:
+        """Commit a plan, confirm it if that is enough, and sometimes resume it. Return its run id."""
+        run_id = await self._submit(plan)
+        run = self._runs[run_id]
         if run.state is RunState.WAITING and run.approval and not run.approval.request.needs_approver:
-            decision = EventKind.PLAN_APPROVED
-            await ledger.approvals.decide_plan(
-                binding_id, run_id, decision, commit.plan_checksum, reason="mine", by=_COMMITTER
+            await self._session.ledger.approvals.decide_plan(
+                self._session.binding_id,
+                run_id,
+                EventKind.PLAN_APPROVED,
+                run.plan_checksum,
+                reason="mine",
+                by=_COMMITTER,
             )
             self.result.situations["confirmed"] += 1
             await self._execute(run_id, "confirmed")
@@ -286,6 +340,44 @@ class Episode:
         await inbox.submit_resume(binding_id, run_id=run_id, principal=_COMMITTER, reason="", policy=policy)
         self.result.situations["resumed"] += 1
         await self._execute(run_id, f"resumed with {policy.freshness=}")
+
+    async def _approve_part(self, run_id: str, only: list[str], token: SecretStr | None = None) -> str:
+        """Try to approve some changes, as the committer or with an approver's token. Return the run of the others."""
+        ledger, binding_id = self._session.ledger, self._session.binding_id
+        whole = await ledger.approvals.get(binding_id, run_id)
+        assert whole is not None
+        context = Context(Settings(cache_dir=self._pipeline.root), ledger=ledger).on_behalf_of(_COMMITTER)
+        try:
+            part = await approve_plan(
+                context,
+                run_id,
+                reason="only this",
+                where=RevertFilter(only),
+                token=token,
+                expected_checksum=whole.request.plan_checksum,
+                target=Target(binding_id=binding_id),
+            )
+        except (ForbiddenError, RefusalError, UsageError) as error:
+            self.result.situations[f"part refused with {error.code}"] += 1
+            return run_id
+
+        self.result.situations["part approved" if token else "part confirmed"] += 1
+        self._plans[part.run_id] = self._plans[run_id]
+        before = self._nodes
+        if token:
+            self._approved.add(part.run_id)
+        await self._execute(part.run_id, f"{'approved' if token else 'confirmed'} as a part of {run_id} with {only}")
+        if token and not _changes_only_notes(Difference(before, self._nodes), only):
+            self.result.faults.append("selection")
+        if whole.request.needs_approver and not token:
+            self.result.faults.append("authority")
+        if part.remainder is None:
+            return run_id
+        self._plans[part.remainder] = self._plans[run_id]
+        rest = await ledger.approvals.get(binding_id, part.remainder)
+        if whole.request.needs_approver and not (rest and rest.request.needs_approver):
+            self.result.faults.append("authority")
+        return part.remainder
 
     # The writer, and the verdict
 
@@ -334,6 +426,12 @@ class Episode:
         if run.started_at is not None and run.run_id not in self._admitted:
             self._admitted.add(run.run_id)
             self.result.situations["admitted"] += 1
+
+
+def _changes_only_notes(difference: Difference, node_ids: list[str]) -> bool:
+    if difference.created or difference.deleted:
+        return False
+    return all(change.node_id in node_ids and change.name == "note" for change in difference.fields)
 
 
 def _get_run_id(number: int) -> str:

@@ -48,6 +48,7 @@ class Entry:
         new_peer_ids: The identity and the id of each new peer, by field.
         cascade: The objects that a delete admits to remove, as the fields of a ``RemovedObject``.
         forced: The fields that its claim takes from other sources, or None if it has no claim.
+        part_of: The changes with which it claims to go.
     """
 
     action: Any
@@ -59,6 +60,7 @@ class Entry:
     new_peer_ids: dict[str, list[tuple[Identity, str | None]]] = field(default_factory=dict)
     cascade: list[dict[str, Any]] = field(default_factory=list)
     forced: list[str] | None = None
+    part_of: list[str] = field(default_factory=list)
 
 
 @dataclass(frozen=True, eq=False)
@@ -194,6 +196,7 @@ def _build_line(entry: Entry, operations: list[PlannedOperation], index: int) ->
         "differences": {name: {"observed": old, "desired": desired.get(name)} for name, old in entry.observed.items()},
         "peer_ids": entry.peer_ids,
         "new_peer_ids": new_peer_ids,
+        "part_of": entry.part_of,
     }
     shared = {name: getattr(main, name) for name in ("kind", "identity", "tier", "operation_id", "destination_id")}
     return CoverageLine.model_validate(line | shared)

@@ -82,7 +82,7 @@ class Screen:
                 continue
             plan = _shrink(plan, nodes, aim, size=self.random.choice([1, 2, 2, 2]))
             shape = _describe_shape(plan)
-            if shape in tried_shapes or self._confesses(plan, will_be_approved) or not _is_valid(plan):
+            if shape in tried_shapes or self._confesses(plan, will_be_approved) or not is_valid(plan):
                 continue
             if await self._seems_fresh(plan, will_be_approved):
                 self.chosen_shapes.add(shape)
@@ -101,7 +101,7 @@ class Screen:
             plan = grammar.make_plain_plan()
             if not aim(Difference(nodes, rehearse(plan, nodes))):
                 continue
-            if not self._confesses(plan, will_be_approved=False) and _is_valid(plan):
+            if not self._confesses(plan, will_be_approved=False) and is_valid(plan):
                 return plan
         return None
 
@@ -111,7 +111,7 @@ class Screen:
         for _ in range(_MAX_DRAWS):
             self.drawn += 1
             plan = grammar.make_plan()
-            if aim(Difference(nodes, rehearse(plan, nodes))) and _is_valid(plan):
+            if aim(Difference(nodes, rehearse(plan, nodes))) and is_valid(plan):
                 return plan
         return None
 
@@ -181,7 +181,7 @@ def _describe_shape(plan: Forgery) -> str:
     return " ".join(f"{entry.action}:{entry.kind}:{sorted(write.values)}" for entry, write in plan.list_writes())
 
 
-def _is_valid(plan: Forgery) -> bool:
+def is_valid(plan: Forgery) -> bool:
     with suppress(ValueError, ApplyLedgerError):
         if compare_coverage(plan.coverage, plan.operations) or validate_operations(plan.operations, SCHEMA):
             return False

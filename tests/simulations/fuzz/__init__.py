@@ -19,8 +19,9 @@ With an even seed, cables can be deleted without approval. Every fifth seed has 
 deletes wait side by side, and renames follow the edits that were kept. Half of the other seeds (2, 3, 6, 7 and so on)
 are about kept objects: the approver keeps something, and the source later removes its parent, its neighbour or one of
 its parts. In 13, 21, 29 and so on, both sources add what may be the same switch, and both requests wait. The rest are
-ordinary days, of which 1, 9, 17 and so on have an approval rule on serial numbers. With any seed, the person may answer
-only one of a source's requests. Apart from the approval rules and ``max_deletes``, the syncs have the default settings.
+ordinary days, on which the person also approves single changes of a request. Of these, 1, 9, 17 and so on have an
+approval rule on serial numbers. With any seed, the person may answer only one of a source's requests. Apart from the
+approval rules and ``max_deletes``, the syncs have the default settings.
 
 * ``inventory`` has the rows of a site, and the edits that people make to them.
 * ``manual_edits`` has the edits that people make in Infrahub instead.
@@ -30,6 +31,7 @@ only one of a source's requests. Apart from the approval rules and ``max_deletes
 * ``trial`` runs them through the product.
 * ``reviews`` reads what a request shows.
 * ``questions`` tells which changes may share a request, and which edits need no second question.
+* ``parts`` compares the parts of a request with the whole, and with what was selected.
 * ``serials`` records which serial numbers have changed without an approver.
 * ``twins`` finds the switches that may duplicate one of the other source.
 * ``checks`` has what must hold, and every exception to that.

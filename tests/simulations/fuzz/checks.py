@@ -17,6 +17,8 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 * Once every request has been approved, Infrahub equals the sources, apart from those additions.
 * No sync repeats a reverted change without a decision.
 * Confirming one request changes nothing that only another lists, and the other can still be applied.
+* A part of a request has only the changes that were selected, or named as needed. The parts add up to the request, and
+  the rest needs an approver if the request did, also after the next sync.
 * A request that overwrites a manual edit has only changes that are connected to an edit.
 * No sync asks again about a kept edit, until the row or a person changes that field.
 * If a sync has more deletes than ``max_deletes``, each needs an approver, however they are divided.
@@ -27,7 +29,7 @@ know nothing about holds, needs or claims. If one fails, suspect the product fir
 """
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence, Set
+from collections.abc import Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import replace
 from enum import Enum
 from typing import Any, NamedTuple
@@ -52,6 +54,7 @@ from tests.simulations.fuzz.nodes import (
     list_row_entries,
     list_row_facts,
 )
+from tests.simulations.fuzz.parts import iter_lost_or_doubled, iter_unselected
 from tests.simulations.fuzz.questions import (
     KeptEdits,
     count_deletes,
@@ -391,6 +394,26 @@ class Checks:
             for node_id in iter_foreign_changes(review, other, before, after):
                 node = before.get(node_id) or after[node_id]
                 self.fail("an approval answers only its own request", f"it has changed this {node.kind}", node.row_id)
+
+    def check_split(self, whole: Review, part: Review, rest: Review, only: Collection[str], nodes: Nodes) -> None:
+        """Check the two runs that have replaced a request."""
+        for subject in iter_unselected(part, only, nodes):
+            self._fail_change("a part has only selected changes", subject, nodes)
+        for subject in iter_lost_or_doubled(whole, part, rest):
+            self._fail_change("the parts add up to the request", subject, nodes)
+
+    def check_rest(self, rest: Review, confirmable: Iterable[Review], before: Nodes, after: Nodes) -> None:
+        """Check that a pass has left to an approver what remains of a request that needed one."""
+        check = "the rest needs the same authority"
+        for node_id in iter_foreign_changes(Review(), rest, before, after):
+            self._fail_change(check, node_id, {**before, **after})
+        for review in confirmable:
+            for subject in rest.change_ids.keys() & review.change_ids.keys():
+                self._fail_change(check, subject, after)
+
+    def _fail_change(self, check: str, subject: object, nodes: Nodes) -> None:
+        node = nodes.get(subject)
+        self.fail(check, f"the change of {node.kind if node else subject}", node.row_id if node else None)
 
     def check_approval(self, review: Review, before: Nodes, after: Nodes) -> None:
         """Check that an approval has written only what its review showed."""

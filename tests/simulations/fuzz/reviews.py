@@ -39,6 +39,7 @@ class Review:
         about_edits: The nodes whose updates are said to overwrite a manual edit, or whose deletes are said to take an
             entered value. Each has the ids of the nodes that its change writes or removes.
         causes: Why each change is said to wait. A change without a cause only depends on another.
+        change_ids: The id by which ``--only`` selects each change.
         names_keeper: Whether the reason for a hold names the person, which says that she has kept an object.
     """
 
@@ -49,6 +50,7 @@ class Review:
     deleted_values: dict[str, Mapping[str, Any]] = field(default_factory=dict)
     about_edits: dict[str, set[str]] = field(default_factory=dict)
     causes: dict[Subject, set[str]] = field(default_factory=dict)
+    change_ids: dict[Subject, str] = field(default_factory=dict)
     names_keeper: bool = False
 
     def select(self, cause: str) -> set[Subject]:
@@ -77,7 +79,9 @@ def read_review(document: Mapping[str, Any], person: str) -> Review:
         elif resource["action"] == "update":
             review.updates[resource["destination_id"]] = _read_fields(kind, changes)
         causes = {resource.get("hold"), *resource.get("hidden_holds", ())} - {None}
-        review.causes[resource["destination_id"] or _read_key(kind, identity)] = causes
+        subject = resource["destination_id"] or _read_key(kind, identity)
+        review.causes[subject] = causes
+        review.change_ids[subject] = resource["destination_id"] or resource["operation_id"]
         if resource["destination_id"] and not causes.isdisjoint(_CAUSES_ABOUT_EDITS):
             removed = {member["id"] for member in resource.get("cascade", ())}
             review.about_edits[resource["destination_id"]] = {resource["destination_id"], *removed}

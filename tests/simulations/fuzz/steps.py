@@ -24,6 +24,8 @@ A step is a word and its arguments. Semicolons separate the steps::
     A person decides one request of each source. One pass asks about manual edits first.
 ``approve_both``
     Both sources have a pass. A person then approves all their requests, without a pass in between.
+``approve_part 1002``
+    A person approves one change of this site, with the further changes that it needs. The number says which.
 ``keep 10``
     A person rejects the delete of this row's object by name. The rest of the request goes on waiting.
 ``freeze``, ``unfreeze``
@@ -86,6 +88,7 @@ _CHANCE_OF_ADDED_LINK = 0.2  # For each site and day.
 _CHANCE_OF_HAND_MADE_SWITCH = 0.1  # For each site and day.
 _CHANCE_OF_LATE_EDITS = 0.25  # For each day: the manual edits come between the passes and the decision.
 _CHANCE_OF_PARTIAL_ANSWER = 0.4  # For each decision.
+_PARTS_A_DAY = 4  # The number of sites in which the person tries to approve one change.
 
 _EDITS: dict[tuple[str, ...], int] = {
     # The edit and the kinds of its rows: how often it is tried.
@@ -255,6 +258,7 @@ def _invent_ordinary_days(seed: int) -> list[Step]:
     rng = random.Random(seed)
     blank_rng = random.Random(f"blanks {seed}")  # CI's seeds were chosen for their other edits, which must not shift.
     hand_rng = random.Random(f"entries {seed}")
+    part_rng = random.Random(f"parts {seed}")
     inventories = [Inventory(site) for site in range(SITES_PER_SEED)]
     steps = []
     for day in range(_DAYS):
@@ -288,7 +292,7 @@ def _invent_ordinary_days(seed: int) -> list[Step]:
                 steps.append(
                     Step("add_switch_twice", (first_new + 60, hand_rng.choice(inventories[site].select(RACK))))
                 )
-        steps += _invent_evening(rng, manual_edits)
+        steps += _approve_parts(part_rng, _invent_evening(rng, manual_edits))
     return steps
 
 
@@ -373,6 +377,15 @@ def _invent_evening(rng: random.Random, manual_edits: Sequence[Step]) -> list[St
         position = steps.index(Step(decision))
         return [*steps[:position], *manual_edits, *steps[position:]]
     return [*manual_edits, *steps]
+
+
+def _approve_parts(rng: random.Random, evening: Sequence[Step]) -> list[Step]:
+    """Return an evening in which the person approves some single changes just before her decision, or at its end."""
+    sites = rng.sample(range(SITES_PER_SEED), _PARTS_A_DAY)
+    parts = [Step("approve_part", (site * IDS_PER_SITE + rng.randrange(12),)) for site in sites]
+    decisions = [index for index, step in enumerate(evening) if step.action in ("approve", "reject")]
+    position = decisions[0] if decisions else len(evening)
+    return [*evening[:position], *parts, *evening[position:]]
 
 
 # Histories with several questions at once

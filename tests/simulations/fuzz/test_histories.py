@@ -47,6 +47,7 @@ async def test_random_histories_harm_no_object_and_end_equal_to_the_rows(
     assert result.situations["lost answer"]
     assert result.situations["repeat applied"]
     assert result.situations["replug by hand"]
+    assert result.situations["request split"]
     assert result.situations["row returns to its node"]
     assert result.situations["serial changed without an approver"]
     assert bool(result.situations["asked about serial numbers"]) == (LIMIT_SERIALS in steps)
@@ -189,6 +190,19 @@ async def test_history_fails_if_an_approval_also_answers_the_other_request(campa
     with mock.patch.object(Application, "approve", approve_all):
         result = await campaign.run(parse_steps("hand_set_mtu 100 13; delete 110 25; pass east; approve_newest"))
     assert result.failures[0].check == "an approval answers only its own request"
+
+
+@pytest.mark.long
+@pytest.mark.slow
+async def test_history_fails_if_a_part_has_an_unselected_change(campaign: Campaign) -> None:
+    steps = parse_steps("more_sites 2000; delete 100 13; delete 1100 1013; delete 2100 2013; pass east; approve_part 0")
+
+    def select_all_but_one(plan, selection, _):
+        return plan.content.targets - {min(plan.content.written_targets - selection.targets)}
+
+    with mock.patch("ledger.app.runs.parts.find_targets_to_approve", select_all_but_one):
+        result = await campaign.run(steps)
+    assert [failure.check for failure in result.failures] == ["a part has only selected changes"]
 
 
 @pytest.mark.long

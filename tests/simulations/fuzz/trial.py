@@ -3,6 +3,7 @@
 import json
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence, Set
+from functools import partial
 
 from ledger import Application
 from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
@@ -12,7 +13,7 @@ from ledger.app.sync.status import get_sync
 from ledger.app.worker.scheduler import run_pass
 from ledger.audit.history.found_values import read_found_values
 from ledger.audit.history.object_history import get_blame
-from ledger.core.errors import ApplyLedgerError, UsageError
+from ledger.core.errors import ApplyLedgerError, UsageError, WiderSelectionError
 from ledger.core.exit_codes import ExitCode
 from ledger.core.principal import Principal
 from ledger.events.commit import Policy
@@ -23,9 +24,10 @@ from producers.planner.result import Plan
 from scripts.servers.sandbox.faults import ActiveFault, FaultAnswer, FaultRule
 from tests.simulations.fuzz.checks import Allowance, Checks, Requests
 from tests.simulations.fuzz.installation import APPROVER, Installation
-from tests.simulations.fuzz.inventory import CABLE, SOURCES, Inventory, export_rows
+from tests.simulations.fuzz.inventory import CABLE, IDS_PER_SITE, SOURCES, Inventory, export_rows
 from tests.simulations.fuzz.manual_edits import ManualEditor
 from tests.simulations.fuzz.nodes import Nodes, list_node_facts
+from tests.simulations.fuzz.parts import list_changes_of_site
 from tests.simulations.fuzz.reviews import Review, describe_changes, read_review
 from tests.simulations.fuzz.serials import SERIAL_RULE
 from tests.simulations.fuzz.steps import BY_HAND, Step
@@ -94,6 +96,8 @@ class Trial:
                 await self._reject(await self._choose_requests(step.action))
             case "approve_both":
                 await self._approve_both()
+            case "approve_part":
+                await self._approve_part(step.ids[0])
             case "keep":
                 await self._keep(step.ids[0])
             case "freeze":
@@ -247,8 +251,6 @@ class Trial:
             if self._checks.needs_taken_port(review, before):
                 self._checks.allow(Allowance.TAKEN_PORT)
                 continue
-            other_ids = (await self._list_requests("waiting")).keys() - {run_id}
-            others = [await self._read_review(other_id) for other_id in other_ids]
             try:
                 await self._person.approve(run_id, reason="Yes.", token=self._installation.token)
             except ApplyLedgerError as error:
@@ -259,19 +261,76 @@ class Trial:
             if self._is_frozen:
                 self._checks.fail("an approval is refused during a freeze", "it was accepted")
                 continue
-            if approval.request.needs_approver:
-                self._checks.serials.note_approval(review)
-            run = await self._app.wait(run_id)
-            after = self._note_writes(before)
-            self._checks.check_other_requests(review, others, before, after)
-            self._checks.check_approval(review, before, after)
-            if _has_passed_to_approver(approval, run):
-                self._checks.allow(Allowance.CONFIRMED_SERIAL)
-            elif run_id in self._current_requests and run.state == "refused":
-                self._checks.check_refusal(review, before, run.message)
-            elif run_id in self._current_requests and run.state != "applied":
-                self._checks.fail("requests can be answered in any order", f"a run is {run.state}: {run.message}")
-            self._count(f"approved and {run.state}", run.message)
+            await self._apply_approved(approval, before)
+
+    async def _apply_approved(self, approval: Approval, before: Nodes) -> None:
+        """Let the writer apply a request that has just been approved, and check what that changes."""
+        run_id = approval.run_id
+        review = await self._read_review(run_id)
+        others = [await self._read_review(other_id) for other_id in await self._list_requests("waiting")]
+        if approval.request.needs_approver:
+            self._checks.serials.note_approval(review)
+        run = await self._app.wait(run_id)
+        after = self._note_writes(before)
+        self._checks.check_other_requests(review, others, before, after)
+        self._checks.check_approval(review, before, after)
+        if _has_passed_to_approver(approval, run):
+            self._checks.allow(Allowance.CONFIRMED_SERIAL)
+        elif run_id in self._current_requests and run.state == "refused":
+            self._checks.check_refusal(review, before, run.message)
+        elif run_id in self._current_requests and run.state != "applied":
+            self._checks.fail("requests can be answered in any order", f"a run is {run.state}: {run.message}")
+        self._count(f"approved and {run.state}", run.message)
+
+    async def _approve_part(self, number: int) -> None:
+        """Approve one waiting change of a site in each request that has any."""
+        if self._is_frozen:
+            return
+        for run_id in await self._list_requests("waiting"):
+            approval = (await self._list_requests("waiting")).get(run_id)  # A pass may have replaced it since.
+            review, nodes = await self._read_review(run_id), self._installation.read_nodes()
+            subjects = list_changes_of_site(review, nodes, number // IDS_PER_SITE)
+            if approval and subjects and not self._checks.needs_taken_port(review, nodes):
+                await self._approve_changes(approval, [review.change_ids[subjects[number % len(subjects)]]])
+
+    async def _approve_changes(self, whole: Approval, only: Sequence[str]) -> None:
+        before = self._installation.read_nodes()
+        approve = partial(self._person.approve, whole.run_id, reason="This one.", token=self._installation.token)
+        try:
+            part = await approve(only=only)
+        except WiderSelectionError as error:
+            self._count("part needs further changes", error.message)
+            only = error.only
+            if not only:  # She would have to approve the whole request.
+                return
+            part = await approve(only=only)
+        if part.remainder is None:
+            await self._apply_approved(part, before)
+            return
+
+        self._count("request split")
+        reviews = [await self._read_review(run_id) for run_id in (whole.run_id, part.run_id, part.remainder)]
+        self._checks.check_split(*reviews, only, before)
+        rest = (await self._list_requests("waiting"))[part.remainder]
+        if whole.request.needs_approver and not rest.request.needs_approver:
+            self._checks.fail("the rest needs the same authority", "a confirmation would do")
+        is_current = whole.run_id in self._current_requests
+        if is_current:
+            self._current_requests.update([part.run_id, rest.run_id])
+        await self._apply_approved(part, before)
+        if is_current and whole.request.needs_approver:
+            await self._sync_beside_rest(rest)
+
+    async def _sync_beside_rest(self, rest: Approval) -> None:
+        before, source = self._installation.read_nodes(), rest.request.source
+        await self._sync(source)
+        confirmable = []
+        for run_id, approval in (await self._list_requests("waiting", [source])).items():
+            if not approval.request.needs_approver:
+                confirmable.append(await self._read_review(run_id))
+        after = self._installation.read_nodes()
+        self._checks.check_rest(await self._read_review(rest.run_id), confirmable, before, after)
+        self._count("pass beside the rest of a request")
 
     async def _approve_both(self) -> None:
         """Let each source make its requests before any is approved, so that no plan knows of the other's changes."""

@@ -214,12 +214,18 @@ class Pipeline:
         async with self.open_ledger() as ledger:
             await ledger.inbox.submit_stop(self.binding_id, run_id=run_id, principal=Principal(name="ada"), reason="")
 
-    async def decide(self, kind: str, run_id: str, *targets: str) -> None:
-        """Record an approver's decision, such as ``plan.approved``."""
+    async def create_approver_token(self) -> SecretStr:
+        """Return the token of a new approver."""
         token = generate_token()
         async with self.open_ledger("admin") as ledger:
             name = f"grace-{uuid.uuid4().hex[:8]}"
             await ledger.tokens.create(token.token_id, name=name, role="approver", digest=token.digest, seconds=None)
+        return SecretStr(token.text)
+
+    async def decide(self, kind: str, run_id: str, *targets: str) -> None:
+        """Record an approver's decision, such as ``plan.approved``."""
+        token = await self.create_approver_token()
+        async with self.open_ledger("admin") as ledger:
             commit = await ledger.inbox.get_run_commit(self.binding_id, run_id)
             assert commit is not None
             await ledger.approvals.decide_plan(
@@ -228,7 +234,7 @@ class Pipeline:
                 EventKind(kind),
                 commit.plan_checksum,
                 reason="seen",
-                by=SecretStr(token.text),
+                by=token,
                 targets=targets,
             )
 
