@@ -1,11 +1,14 @@
 """A real ``approve --only`` is killed in the middle of its split. The request must be whole, or wholly split."""
 
+import signal
 from contextlib import asynccontextmanager
 
 import pytest
 
 from ledger.core.exit_codes import ExitCode
 from tests.support.harness.approval_team import cli, list_questions, require_intact, team
+from tests.support.harness.cli import accept_test_cluster, run_main
+from tests.support.harness.processes import RealProcess
 from tests.support.ledgers.store import connection_to
 from tests.support.waiting import until_true
 
@@ -39,6 +42,12 @@ async def pausing_splits(admin):
         await admin.execute("drop function public.pause cascade")  # This waits for the end of the split.
 
 
+def run_command(task, _parent):
+    arguments, folder, environment = task
+    accept_test_cluster(pytest.MonkeyPatch())
+    run_main(arguments, cwd=folder, env=environment)
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("ends_session", "requests", "names"),
@@ -48,18 +57,22 @@ async def pausing_splits(admin):
 async def test_kill_during_a_split_loses_no_change(team, private_dsns, ends_session, requests, names):
     await team.start("abcdefgh")
     request = await team.request("defgh")
-    team.site.cli.variables["APPLY_LEDGER_APPROVER_TOKEN"] = team.token.get_secret_value()
+    arguments = ["approve", request, "--only", "a", "--reason", "ok"]
+    environment = team.site.cli.environment | {"APPLY_LEDGER_APPROVER_TOKEN": team.token.get_secret_value()}
 
     async with connection_to(private_dsns["admin"]) as admin, pausing_splits(admin):
 
         async def is_paused():
+            assert process.is_alive
             return await admin.fetchval(_PAUSED_SESSION) is not None
 
-        with team.site.cli.start("approve", request, "--only", "a", "--reason", "ok") as process:
-            try:
-                await until_true(is_paused)
-            finally:
-                process.kill()
+        process = RealProcess(run_command, (arguments, team.site.cli.folder, environment))
+        try:
+            await until_true(is_paused)
+            process.send_signal(signal.SIGKILL)
+            assert await process.wait_for_exit() == (-signal.SIGKILL, "")
+        finally:
+            process.clean_up()
         assert await team.list_requests() == {request: "abc"}
         if ends_session:  # Otherwise the database notices the kill only after the statement.
             await admin.execute("select pg_terminate_backend($1)", await admin.fetchval(_PAUSED_SESSION))
