@@ -94,7 +94,7 @@ def _build_filter(
             "--actor",
             metavar="NAME",
             help="Show only changes that involve this person. A person is involved if they submitted, approved or "
-            "confirmed the plan, resumed the run before the change, rejected the plan, lifted a rejection, resolved a "
+            "confirmed the plan, resumed the run before the change, rejected the plan, reopened it, resolved a "
             "conflict, or made the edit in the source.",
         ),
     ] = None,
@@ -104,8 +104,8 @@ def _build_filter(
             "--reason",
             metavar="TEXT",
             help="Show only changes whose reason contains these whole words, such as a ticket number. The search "
-            "covers runs, approvals, resumptions, rejections, lifts, resolved conflicts and the source's change log "
-            "messages.",
+            "covers runs, approvals, resumptions, rejections, reopenings, resolved conflicts and the source's "
+            "change log messages.",
         ),
     ] = None,
 ) -> ChangeFilter:

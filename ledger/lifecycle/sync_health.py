@@ -129,14 +129,14 @@ def _has_everything_arrived(runs: NotableRuns, summary: PassSummary, positions: 
 
 
 def _has_departed_since(runs: NotableRuns, position: int) -> bool:
-    """Return whether an outdated write, a revert or a lifted rejection follows a position."""
+    """Return whether an outdated write, a revert or a reopening follows a position."""
     # The decisive runs leave out a revert of only a part of a run.
     revert = runs.change if runs.change and runs.change.reverts else None
     for run in (runs.overtaken, revert):
         if run is not None and runs.written_positions.get(run.run_id, 0) > position:
             return True
-    lifts = [lift for run in runs.rejected if run.approval for lift in run.approval.lifts]
-    return any(lift.position > position for lift in lifts)
+    reopenings = [reopening for run in runs.rejected if run.approval for reopening in run.approval.reopenings]
+    return any(reopening.position > position for reopening in reopenings)
 
 
 def _is_decisive(run: Run, idle_position: int | None) -> bool:

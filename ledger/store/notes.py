@@ -1,4 +1,4 @@
-"""Query the entries of a history that are not writes: rejections, lifts and found deletions.
+"""Query the entries of a history that are not writes: rejections, reopenings and found deletions.
 
 A decision says only which plan it is about. Its objects are in the stored lines of that plan, which can be read a page
 at a time.
@@ -51,7 +51,7 @@ class GoneVersion(NamedTuple):
 
 
 class NoteQueries:
-    """The rejections, lifts and found deletions of a period."""
+    """The rejections, reopenings and found deletions of a period."""
 
     def __init__(self, session: Session) -> None:
         self._session = session

@@ -1,7 +1,7 @@
--- The entries of a history that are not writes: rejections, lifts and found deletions (ADR 0054).
+-- The entries of a history that are not writes: rejections, reopenings and found deletions (ADR 0054).
 
 -- name: decision_events
--- The rejections and lifts from position :first to :last, oldest first. Each filter may be null.
+-- The rejections and reopenings from position :first to :last, oldest first. Each filter may be null.
 select e.position, e.run_id, a.source, a.plan_checksum
 from ledger.event e
 join ledger.artifact a using (binding_id, run_id)

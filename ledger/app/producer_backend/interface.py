@@ -209,7 +209,7 @@ class Backend(Protocol):
         """Queue a run again, with the policy of its commit."""
 
     async def release(self, binding: DestinationBinding, run_id: str, checksum: str, reason: str) -> None:
-        """Release held changes that need no approver. This never lifts a rejection."""
+        """Release held changes that need no approver. This never ends a rejection."""
 
     async def reject(self, run: Run, reason: str) -> None:
         """Reject the held changes of a run that needs no approver."""

@@ -1,4 +1,4 @@
-"""List the rejections and lifts of a period, with one note for each object or field that they concern (ADR 0032).
+"""List the rejections and reopenings of a period, with one note for each object or field that they concern (ADR 0032).
 
 For example, switch ``sw1`` disappears from the source, and grace rejects its delete::
 
@@ -58,11 +58,11 @@ class _Subject(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class _DecisionScope:
-    """A rejection or a lift, and the changes of its plan that it concerns.
+    """A rejection or a reopening, and the changes of its plan that it concerns.
 
     Attributes:
         targets: The changes that it is limited to, or None if it is about the whole plan.
-        freed_earlier: The changes that earlier lifts have already freed.
+        freed_earlier: The changes that earlier reopenings have already freed.
     """
 
     event: DecisionEvent
@@ -72,7 +72,7 @@ class _DecisionScope:
     freed_earlier: Set[str]
 
     @property
-    def is_lift(self) -> bool:
+    def is_reopening(self) -> bool:
         return self.decision is not self.approval.rejection
 
     def includes(self, target: str) -> bool:
@@ -82,7 +82,7 @@ class _DecisionScope:
 async def iter_decisions(
     ledger: Ledger, selection: Selection, after: ChangeKey | None, *, newest_first: bool
 ) -> AsyncIterator[Note]:
-    """Yield the selected notes of rejections and lifts that follow a key. Those of one decision are in plan order."""
+    """Yield the selected notes of the decisions that follow a key. Those of one decision are in plan order."""
     events = await ledger.notes.list_decisions(selection)
     if newest_first:
         events.reverse()
@@ -125,17 +125,17 @@ async def _read_scope(ledger: Ledger, binding_id: int, event: DecisionEvent) -> 
     approval = await ledger.approvals.get(binding_id, event.run_id)
     if approval is None or approval.rejection is None:
         return None
-    decisions = {decision.position: decision for decision in (approval.rejection, *approval.lifts)}
+    decisions = {decision.position: decision for decision in (approval.rejection, *approval.reopenings)}
     decision = decisions.get(event.position)
     if decision is None:
         return None
 
-    is_partial_lift = decision is not approval.rejection and bool(decision.targets)
-    targets = decision.named if is_partial_lift else await ledger.approvals.find_named_scope(binding_id, approval)
+    is_partial_reopening = decision is not approval.rejection and bool(decision.targets)
+    targets = decision.named if is_partial_reopening else await ledger.approvals.find_named_scope(binding_id, approval)
     freed_earlier: set[str] = set()
-    for lift in approval.partial_lifts:
-        if lift.position < decision.position:
-            freed_earlier.update(lift.targets)
+    for reopening in approval.partial_lifts:
+        if reopening.position < decision.position:
+            freed_earlier.update(reopening.targets)
     return _DecisionScope(event, approval, decision, targets, freed_earlier)
 
 
@@ -211,7 +211,7 @@ def _build_note(
     node = nodes.get(item.node_id) if item.node_id else None
     return Note(
         time=decision.at,
-        action="lifted" if scope.is_lift else subject.action,
+        action="lifted" if scope.is_reopening else subject.action,
         kind=node.kind if node else item.kind,
         name=node.name if node else format_name(item.identity),
         field=subject.field,

@@ -3,7 +3,7 @@
 For example, somebody edits the description of sw1 in Infrahub, and later deletes sw1 there::
 
     21  kept            Ada rejects the plan that would overwrite the description, for INC-9.
-    30  lifted          Grace lifts that rejection.
+    30  lifted          Grace reopens that request.
     44  found_deleted   A sync finds that Infrahub no longer has sw1.
 """
 
@@ -32,7 +32,7 @@ _SUBJECTS: dict[DecidedChange | None, str] = {
 
 
 class Note(View):
-    """A rejection, a lift or a found deletion, as it concerns one object or one field. Nothing was written."""
+    """A rejection, a reopening or a found deletion, as it concerns one object or one field. Nothing was written."""
 
     time: datetime = Field(description="When the decision was recorded, or when the run that found the deletion ended.")
     action: NoteAction = Field(
@@ -84,7 +84,7 @@ class Note(View):
 
     @property
     def is_decision(self) -> bool:
-        """Whether it is a rejection or a lift."""
+        """Whether it is a rejection or a reopening."""
         return self.action != "found_deleted"
 
     @property
@@ -106,7 +106,7 @@ class Note(View):
     @property
     def label(self) -> str:
         """The action as displayed to users."""
-        return self.action.replace("_", " ")
+        return "reopened" if self.action == "lifted" else self.action.replace("_", " ")
 
     @property
     def attribution(self) -> str:
@@ -132,5 +132,5 @@ class Note(View):
                 return f"{kept}{author} was kept, instead of {rejected}"
             subject = f"the change from {kept} to {rejected}"
         if self.action == "lifted":
-            return f"the rejection of {subject} was lifted"
+            return f"the rejection of {subject} was ended"
         return f"{subject} was rejected"

@@ -192,7 +192,7 @@ class History(View):
         "The newest value is first.",
     )
     notes: list[Note] = Field(
-        default_factory=list, description="The rejections, lifts and found deletions of the object, newest first."
+        default_factory=list, description="The rejections, reopenings and found deletions of the object, newest first."
     )
     has_more: bool = Field(
         description="Whether there are earlier entries. To get them, pass the last entry's position as `before`."

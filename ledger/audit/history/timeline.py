@@ -1,6 +1,6 @@
 """Put the writes and the notes of a history into one *timeline*, which every output shows (ADR 0054).
 
-Three lists are merged by their position in the log: the written fields, the rejections and lifts, and the found
+Three lists are merged by their position in the log: the written fields, the rejections and reopenings, and the found
 deletions. A page of writes comes first, and the notes are looked up only in the part of the log that it spans. The cost
 of a page therefore does not depend on the rest of the log.
 """
@@ -28,7 +28,8 @@ class TimelinePage(Page[FieldChange]):
     """One page of a history. `items` has only writes, and the limit of a page counts both lists."""
 
     notes: list[Note] = Field(
-        default_factory=list, description="The rejections, lifts and found deletions in the same part of the history."
+        default_factory=list,
+        description="The rejections, reopenings and found deletions in the same part of the history.",
     )
 
     def list_entries(self, *, newest_first: bool) -> list[Entry]:

@@ -1,7 +1,7 @@
 """Render the audit report as one printable HTML file.
 
 The report contains a summary, the irregularities that an auditor should examine, the rules in force, the selected
-changes, and the selected rejections, lifts and found deletions.
+changes, and the selected rejections, reopenings and found deletions.
 
 The summary comes first in the report, but is computed from the changes. The changes are therefore read once, and
 buffered in a temporary file until the summary is complete. As a result, the summary always agrees with the list, and

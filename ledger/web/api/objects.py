@@ -185,7 +185,7 @@ async def find_objects(service: Service, notices: Notices, query: Annotated[Obje
 async def list_changes(
     service: Service, notices: Notices, binding_id: BindingId, query: Annotated[ChangesQuery, Query()]
 ) -> TimelinePage | Response:
-    """Return each written field, rejection, lift and found deletion with its people, like `apply-ledger history`."""
+    """Return each written field, decision and found deletion with its people, like `apply-ledger history`."""
     where = query.to_filter()
     rows = [await service.get_binding_row(other_id) for other_id in {binding_id, *query.among}]
     selected = await resolve_history(service.ledger, rows, where, notices)

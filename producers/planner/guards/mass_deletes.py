@@ -62,7 +62,10 @@ def hold_mass_deletes(plan: FinishedPlan) -> list[Flag[TargetId]]:
             count, targets = len(retired), [target for target in losing_changes[kind] if target in retired]
         else:
             continue
-        hold = Hold(cause="mass_delete", reason=_describe_lost_objects(kind, count, total), kind=kind)
+        reason = _describe_lost_objects(kind, count, total)
+        if _loses_kept_object(plan, losing_changes[kind], kind):  # The request lists it, but the counts omit it.
+            reason += ", apart from what a person has kept"
+        hold = Hold(cause="mass_delete", reason=reason, kind=kind)
         flags += [Flag(target, hold) for target in targets]
     return flags
 
@@ -79,6 +82,11 @@ def _collect_lost_objects(plan: FinishedPlan) -> tuple[Mapping[str, Set[TargetId
             if loss.node_id not in plan.kept.accepted:
                 node_ids[loss.kind].add(loss.node_id)
     return changes, node_ids
+
+
+def _loses_kept_object(plan: FinishedPlan, targets: Set[TargetId], kind: str) -> bool:
+    losses = [loss for target in targets for loss in plan.losses[target]]
+    return any(loss.kind == kind and loss.node_id in plan.kept.accepted for loss in losses)
 
 
 def _find_objects_expected_back(plan: FinishedPlan) -> Mapping[str, Set[str]]:

@@ -148,10 +148,10 @@ async def test_release_does_not_count_against_a_newer_rule(lab: Lab) -> None:
     await require_intact(lab)
 
 
-async def test_committer_cannot_lift_the_rejection_of_an_approver(lab: Lab) -> None:
+async def test_committer_cannot_end_the_rejection_of_an_approver(lab: Lab) -> None:
     run = await submit(lab, hosts(a="2"), held=True)
     await lab.pipeline.decide("plan.rejected", run)
-    with pytest.raises(DecisionForbiddenError, match="only an approver can lift"):
+    with pytest.raises(DecisionForbiddenError, match="only an approver can reopen"):
         await decide_as_committer(lab, "rejection.lifted", run)
 
 

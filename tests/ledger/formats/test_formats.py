@@ -145,7 +145,7 @@ async def test_report_of_an_export_lists_the_recorded_writes_and_every_rejection
         if binding_id == "1" and int(position) not in repeats:
             recorded[position, action] += 1
     assert listed == recorded
-    noted = {int(position) for position in re.findall(r"event (\d+)</div></td>\n<td>(?:kept|rejected|lifted)", notes)}
+    noted = {int(position) for position in re.findall(r"event (\d+)</div></td>\n<td>(?:kept|rejected|reopened)", notes)}
     assert noted == {event.position for event in decisions}
 
 

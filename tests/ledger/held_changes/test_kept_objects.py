@@ -518,6 +518,19 @@ async def test_rejection_by_name_keeps_one_object_and_its_neighbours_are_asked_a
     assert await read_state(net) == ("in_sync", len(CHAIN - deleted))
 
 
+async def test_mass_delete_says_that_its_count_omits_the_kept_cable(net: Network, token: SecretStr) -> None:
+    net.add("ports", "sw2:2", device="sw2")
+    net.add("cables", "c3", label="c3", ends=["sw2:2", "sw3:1"], unmapped_ends=[])
+    await net.sync()
+    net.delete("sw1", "sw2", "sw3", "c1", "c2", "c3", "ip", hold=False)
+    await net.app.reject(get_request(await net.sync()), reason="In use.", token=token, only=["sw1", "pdu:7"])
+
+    follow_up = await net.app.get_run(get_request(await net.sync()))
+
+    reason = "the source no longer lists its only LabCable, apart from what a person has kept"
+    assert reason in follow_up.approval.request.reasons
+
+
 @pytest.mark.parametrize("policy", [EXEMPT_PARTS], ids=["exempt cables"])
 async def test_reopen_does_not_list_an_object_that_a_later_rejection_keeps(net: Network, token: SecretStr) -> None:
     first = await net.app.reject(await drop_chain(net), reason="In use.", token=token, only=["sw1"])

@@ -75,7 +75,7 @@ async def test_reopening_the_last_keep_ends_the_rejection(net: Network) -> None:
 
     approval = (await net.app.get_run(run_id)).approval
     assert approval.state == "lifted"
-    assert [decision.targets for decision in approval.lifts] == [[net.find("sw1")], [net.find("sw2")], []]
+    assert [decision.targets for decision in approval.reopenings] == [[net.find("sw1")], [net.find("sw2")], []]
 
 
 async def test_reopen_approves_nothing_of_a_waiting_request(net: Network) -> None:
