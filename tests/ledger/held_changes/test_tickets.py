@@ -263,6 +263,16 @@ async def test_page_after_a_rejection_names_what_it_covers(campus: Campus, appro
     assert sorted(re.findall(r"LocationSite '(\w+)'", notice)) == ["s0", "s1"]
 
 
+async def test_rejected_request_names_the_fields_that_still_sync(campus: Campus, approver: Visitor) -> None:
+    path = review_path(campus.request(is_shared=True))
+
+    await approver.send(path, await approver.form(path) | {"decision": "reject", "reason": "runaway"})
+
+    notice = html.unescape((await approver.get(path)).text).partition("they will still sync")[2].partition("</ul>")[0]
+    assert "description" in notice
+    assert re.findall(r"LocationSite '(\w+)'", notice) == ["ams"]
+
+
 async def test_operator_can_keep_an_edit_of_a_protected_field_but_not_overwrite_it(campus: Campus) -> None:
     campus.cli.sync()
     store, branch = campus.cli.sandbox.store, campus.cli.branch
