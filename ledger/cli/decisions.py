@@ -133,7 +133,7 @@ async def _approve_or_ask(
         further, needed_ids = error.further, error.only
 
     count = format_count(len(further), "change")
-    _print_names(f"The selection cannot be applied without {count} that it does not cover:", further)
+    _print_names(f"The selection cannot be applied without {count} that it does not fully cover:", further)
     if not may_ask:
         raise _refuse_wider_selection(needed_ids)
     if not needed_ids:
