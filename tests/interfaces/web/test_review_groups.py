@@ -74,7 +74,7 @@ async def test_keeping_one_end_of_a_cable_still_asks_about_the_other(
 async def test_selection_that_is_too_large_for_an_event_is_refused(
     net: Network, approver: Visitor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("ledger.app.runs.decisions._MAX_TARGETS", 1)
+    monkeypatch.setattr("ledger.app.runs.decisions.MAX_DECISION_TARGETS", 1)
     await net.sync()
     path = await request_deletes(net, "spare", "ip2")
     form = await approver.form(path) | {"decision": "reject_selected", "reason": "No."}

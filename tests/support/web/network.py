@@ -59,4 +59,4 @@ async def reject_group(user: Visitor, url: str, parent: str) -> str:
     fields = {"decision": "reject_selected", "reason": "Still in service.", "selected_groups": key}
     response = await user.send(url, await user.form(url) | fields)
     assert response.status_code == 303, response.text
-    return response.headers["location"]
+    return response.headers["location"].partition("?")[0]
