@@ -20,7 +20,7 @@ from ledger.plan.changes import PlanContent
 from ledger.plan.holds import Hold
 from producers.planner.triage.earlier_changes import EarlierChanges
 from tests.support.harness.keeps import drop_and_reject, net, policy, read_state, token
-from tests.support.harness.network import CABLE, PRUNE, Network, cli, get_request
+from tests.support.harness.network import CABLE, POWER, PRUNE, Network, cli, get_request
 from tests.support.plans.planning import mapped
 from tests.support.plans.sandbox_schema import attribute
 from tests.support.web.api import served
@@ -523,7 +523,7 @@ async def test_mass_delete_says_that_its_count_omits_the_kept_cable(net: Network
     net.add("cables", "c3", label="c3", ends=["sw2:2", "sw3:1"], unmapped_ends=[])
     await net.sync()
     net.delete("sw1", "sw2", "sw3", "c1", "c2", "c3", "ip", hold=False)
-    await net.app.reject(get_request(await net.sync()), reason="In use.", token=token, only=["sw1", "pdu:7"])
+    await net.app.reject(get_request(await net.sync()), reason="In use.", token=token, only=["sw1", POWER])
 
     follow_up = await net.app.get_run(get_request(await net.sync()))
 
