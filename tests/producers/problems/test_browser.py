@@ -47,6 +47,6 @@ async def test_problem_appears_and_disappears(site: Installation, private_dsns: 
         held = str((await site.sync(deletes_need_approval=False)).waiting_run)
         await site.app.reject(held, reason="in use")
         await expect(state).to_have_text("rejected")
-        await expect(page.locator(".problems")).to_contain_text(f"apply-ledger approve {held}")
+        await expect(page.locator(".problems")).to_contain_text(f"apply-ledger reopen {held}")
         await window.require_no_sideways_scroll()
         await window.require_clean()
