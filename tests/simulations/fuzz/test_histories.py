@@ -202,7 +202,7 @@ async def test_history_fails_if_a_part_has_an_unselected_change(campaign: Campai
 
     with mock.patch("ledger.app.runs.parts.find_targets_to_approve", select_all_but_one):
         result = await campaign.run(steps)
-    assert [failure.check for failure in result.failures] == ["a part has only selected changes"]
+    assert {failure.check for failure in result.failures} == {"a part has only selected changes"}
 
 
 @pytest.mark.long
