@@ -18,12 +18,20 @@ _CLAIMS_ORDINAL = 2**32
 
 
 class DecisionEvent(NamedTuple):
-    """A ``plan.rejected`` or a ``rejection.lifted``."""
+    """A ``plan.rejected`` or a ``rejection.lifted``.
+
+    Attributes:
+        has_person, has_reason: Whether the decision itself has the selected person and the selected reason.
+        operation_ids: The only operations of its plan that can be selected, or None if all can.
+    """
 
     position: int
     run_id: str
     source: str
     plan_checksum: bytes
+    has_person: bool
+    has_reason: bool
+    operation_ids: frozenset[str] | None = None
 
 
 class DecidedLine(NamedTuple):
@@ -57,7 +65,7 @@ class NoteQueries:
         self._session = session
 
     async def list_decisions(self, selection: Selection) -> list[DecisionEvent]:
-        """Return the decisions with the selected period, source, person and reason, oldest first."""
+        """Return the decisions of the selected period and source, oldest first."""
         rows = await self._session.fetch_all(
             "decision_events",
             binding_id=selection.binding.id,
@@ -76,10 +84,19 @@ class NoteQueries:
 
         ``first_ordinal`` is where to start in the first plan.
         """
+        whole_plans = []
+        operation_ids: set[str] = set()
+        for decision in decisions:
+            if decision.operation_ids is None:
+                whole_plans.append(decision.plan_checksum)
+            else:
+                operation_ids |= decision.operation_ids
         rows = await self._session.fetch_all(
             "decided_lines",
             binding_id=selection.binding.id,
             checksums=[decision.plan_checksum for decision in decisions],
+            whole_plans=whole_plans,
+            operation_ids=list(operation_ids),
             first_ordinal=first_ordinal,
             claims_ordinal=_CLAIMS_ORDINAL,
             node_keys=selection.node_keys,

@@ -2,14 +2,15 @@
 
 -- name: decision_events
 -- The rejections and reopenings from position :first to :last, oldest first. Each filter may be null.
-select e.position, e.run_id, a.source, a.plan_checksum
+-- The person and the reason select nothing here, because an edit in the source may have them instead.
+select e.position, e.run_id, a.source, a.plan_checksum,
+       (:actor::text is null or e.body::json ->> 'actor' = :actor) as has_person,
+       (:reason_pattern::text is null or e.body::json ->> 'reason' ~ :reason_pattern) as has_reason
 from ledger.event e
 join ledger.artifact a using (binding_id, run_id)
 where e.binding_id = :binding_id and e.kind in ('plan.rejected', 'rejection.lifted')
   and e.position between :first and :last
   and (:source::text is null or a.source = :source)
-  and (:actor::text is null or e.body::json ->> 'actor' = :actor)
-  and (:reason_pattern::text is null or e.body::json ->> 'reason' ~ :reason_pattern)
 order by e.position;
 
 -- name: decided_lines
@@ -18,7 +19,8 @@ order by e.position;
 -- A plan's claims follow its operations, from the ordinal :claims_ordinal on. A claim needs a decision of its own if it
 -- gives something up, or if its plan writes nothing.
 --
--- The filters may be null. They keep a whole line if any of its objects may match.
+-- The filters may be null. They keep a whole line if any of its objects may match. Unless a plan is among the
+-- :whole_plans, only its :operation_ids are read.
 with page as (
     select plan.number, plan.checksum, change.*
     from unnest(:checksums::bytea[]) with ordinality as plan (checksum, number)
@@ -27,6 +29,7 @@ with page as (
         (select o.ordinal, o.operation_id, o.line as operation, null as claim
          from ledger.plan_operation o
          where o.plan_checksum = plan.checksum and o.ordinal >= start.ordinal
+           and (plan.checksum = any (:whole_plans::bytea[]) or o.operation_id in (select unnest(:operation_ids::text[])))
            -- Only a delete with a cascade is executed, and a step belongs to another operation.
            and (not starts_with(o.line, '{"action":"delete"') or starts_with(o.line, '{"action":"delete","cascade":'))
            and (strpos(o.line, '"step":') = 0 or o.line::json -> 'step' is null)
@@ -60,7 +63,7 @@ with page as (
          cross join lateral string_to_table(
              case when whole.writes_nothing or strpos(p.claims, '"loss":{') > 0 then p.claims end, E'\n'
          ) with ordinality as c (line, number)
-         where p.checksum = plan.checksum and :claims_ordinal + c.number >= start.ordinal
+         where p.checksum = plan.checksum and p.checksum = any (:whole_plans) and :claims_ordinal + c.number >= start.ordinal
            and case when c.line = '' or not (whole.writes_nothing or strpos(c.line, '"loss":{') > 0) then false
                     else :node_keys is null or c.line::json ->> 'node' in (select unnest(:node_keys)) end
          order by c.number limit :limit)

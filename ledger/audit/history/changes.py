@@ -23,7 +23,7 @@ from ledger.audit.history.components import find_components
 from ledger.audit.history.links import list_link_changes
 from ledger.audit.history.lookup import Notify, find_nodes, require_known_kind
 from ledger.audit.history.people import find_person
-from ledger.audit.history.reasons import build_reason_pattern
+from ledger.audit.history.reasons import build_reason_pattern, find_itemised_runs
 from ledger.audit.history.resumptions import find_resumption, list_resumed_periods, read_starts
 from ledger.audit.history.signoff import Signoff
 from ledger.audit.history.write_details import (
@@ -68,6 +68,7 @@ class ChangeFilter:
             source, or of the person who chose a value in a conflict. See ``find_person`` for its forms.
         selector: The object. Changes to its components are included.
         reason: Whole words in the reason of such a person, or in a source's message, from ``parse_reason``.
+            :mod:`ledger.audit.history.reasons` says which changes they select.
     """
 
     start: Bound | None = None
@@ -219,7 +220,8 @@ async def resolve_filter(
         if nodes:
             selection = await select_nodes(ledger, selection, nodes)
         chosen_writes = await list_chosen_writes(ledger, selection)
-        selections.append(replace(selection, chosen_writes=chosen_writes, resumed_periods=resumed_periods))
+        selection = replace(selection, chosen_writes=chosen_writes, resumed_periods=resumed_periods)
+        selections.append(replace(selection, itemised_runs=await find_itemised_runs(ledger, selection)))
     return selections
 
 
@@ -315,15 +317,6 @@ async def list_changes(
             FieldChange(**_decode_row(row), **origins[run], merge=merge, choice=choice, resumption=resumption)
         )
     return changes
-
-
-async def find_runs_by_reason(ledger: Ledger, bindings: Sequence[BindingRow], reason: str) -> set[str]:
-    """Return the IDs of the runs behind the latest ``PAGE_SIZE`` changes with a reason, in each of some bindings."""
-    run_ids: set[str] = set()
-    for selection in await resolve_filter(ledger, bindings, ChangeFilter(reason=reason)):
-        rows = await ledger.changes.list_rows(selection, None, PAGE_SIZE, newest_first=True)
-        run_ids.update(row["run_id"] for row in rows)
-    return run_ids
 
 
 async def iter_pages(ledger: Ledger, selections: Iterable[Selection]) -> AsyncIterator[list[FieldChange]]:

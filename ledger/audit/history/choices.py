@@ -81,20 +81,18 @@ async def _find_choices_of_run(
 
 
 async def list_chosen_writes(ledger: Ledger, selection: Selection) -> list[ChosenWrite]:
-    """Return the writes whose conflict resolution may match the selection's person or reason."""
-    if selection.actor is None and selection.reason_pattern is None:
+    """Return the writes whose conflict resolution matters to the selection's person or reason."""
+    if not selection.asks_for_author:
         return []
     binding_id = selection.binding.id
     merged_ids = {merge.branch_binding_id for merge in await ledger.history.list_merges(binding_id)}
-    matching = []
-    for resolution in await _list_resolutions(ledger, binding_id, merged_ids):
-        has_reason = selection.reason_pattern is not None and selection.includes_reason(resolution.body.reason)
-        if has_reason or resolution.body.actor == selection.actor:
-            matching.append(resolution)
-    if not matching:
+    resolutions = await _list_resolutions(ledger, binding_id, merged_ids)
+    if selection.reason_pattern is None:  # Otherwise all matter, because a run's reason yields to that of a choice.
+        resolutions = [resolution for resolution in resolutions if resolution.body.actor == selection.actor]
+    if not resolutions:
         return []
 
-    writes = await ledger.changes.list_writes_around(selection, _collect_node_ids(matching))
+    writes = await ledger.changes.list_writes_around(selection, _collect_node_ids(resolutions))
     decisions = await find_choices_of_writes(ledger, binding_id, writes)
     return [ChosenWrite(write, decision.actor, decision.reason) for write, decision in decisions.items()]
 

@@ -13,7 +13,7 @@ from ledger.audit.history.timeline import Entry
 from ledger.core.principal import join_principals
 from ledger.core.text import escape_text
 from ledger.events.commit import format_utc
-from ledger.plan.coverage import select_source_edits
+from ledger.plan.coverage import SourceEdit, select_source_edits
 from ledger.plan.describe import format_value
 
 # fmt: off
@@ -54,10 +54,7 @@ def _list_cells(change: FieldChange) -> list[Any]:
     if author := change.edit_author:
         cells["stated_edited_by"] = author.account
         cells["stated_edited_at"] = author.edited_at
-    if edits := select_source_edits(change.source_edits, change.field):
-        cells["source_edited_by"] = " | ".join(edit.format_user() for edit in edits)
-        cells["source_edited_at"] = " | ".join(edit.time for edit in edits)
-        cells["source_message"] = " | ".join(edit.format_message() for edit in edits)
+    cells |= _describe_source_edits(select_source_edits(change.source_edits, change.field))
     if choice := change.choice:
         cells["chooser"] = choice.principal
         cells["chosen_at"] = choice.at
@@ -78,15 +75,19 @@ def _list_cells(change: FieldChange) -> list[Any]:
 
 
 def _list_note_cells(note: Note) -> list[Any]:
-    """Leave ``old`` and ``new`` empty, so that no lookup takes a rejected value for a written one."""
-    cells: dict[str, Any] = vars(note) | {"reason": None, "kept_value": None, "rejected_value": None}
-    cells["triggered_by"] = join_principals(note.triggered_by)
-    name, proof = note.principal.name, note.principal.proof
-    if note.is_decision:
-        cells |= {"entry": "decision", "chooser": name, "chooser_proof": proof}
-        cells |= {"chosen_at": note.time, "choice_reason": note.reason}
-    else:
-        cells |= {"entry": "finding", "committer": name, "committer_proof": proof, "reason": note.reason}
+    """Leave ``old`` and ``new`` empty, so that no lookup takes a rejected value for a written one.
+
+    The people and the tickets are in the same columns as those of a write, so that one filter finds both.
+    """
+    cells: dict[str, Any] = vars(note) | {
+        "entry": "decision" if note.is_decision else "finding",
+        "committer": note.principal.name,
+        "committer_proof": note.principal.proof,
+        "triggered_by": join_principals(note.triggered_by),
+        "kept_value": None,
+        "rejected_value": None,
+    }
+    cells |= _describe_source_edits(note.source_edits)
     if note.has_values:
         cells["kept_value"] = _format_field_value(note.kept_value)
         cells["rejected_value"] = _format_field_value(note.rejected_value)
@@ -94,6 +95,14 @@ def _list_note_cells(note: Note) -> list[Any]:
         cells["stated_edited_by"] = author.account
         cells["stated_edited_at"] = author.edited_at
     return [cells.get(column) for column in CSV_COLUMNS]
+
+
+def _describe_source_edits(edits: Sequence[SourceEdit]) -> dict[str, str]:
+    return {
+        "source_edited_by": " | ".join(edit.format_user() for edit in edits),
+        "source_edited_at": " | ".join(edit.time for edit in edits),
+        "source_message": " | ".join(edit.format_message() for edit in edits),
+    }
 
 
 def _format_field_value(value: Any) -> str:

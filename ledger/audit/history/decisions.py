@@ -8,9 +8,12 @@ For example, switch ``sw1`` disappears from the source, and grace rejects its de
 Nothing is written, so the tables of writes know nothing of event 21. This module reads the rejected plan instead, a few
 hundred lines at a time. :class:`~ledger.lifecycle.held_changes.HeldChange` says what the decision means for each
 change, as it does for the planner. A decision stays in the history after it has ended.
+
+A note is found by the person and the reason of its decision, and by those of the edit in the source that was rejected.
 """
 
 import asyncio
+from collections import defaultdict
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from itertools import batched, groupby
@@ -23,7 +26,7 @@ from ledger.lifecycle.approvals import Approval, Decision
 from ledger.lifecycle.held_changes import HeldChange, list_held_changes
 from ledger.plan.canonical import Identity, object_key
 from ledger.plan.claims import ClaimChange
-from ledger.plan.coverage import DELETION, EditAuthor
+from ledger.plan.coverage import DELETION, CoverageLine, EditAuthor, SourceEdit, select_source_edits
 from ledger.plan.derived import omit_derived
 from ledger.plan.describe import format_name, mask_value
 from ledger.plan.model import NODE_ID
@@ -54,6 +57,7 @@ class _Subject(NamedTuple):
     kept_value: Any = None
     rejected_value: Any = None
     edit_author: EditAuthor | None = None
+    source_edits: Sequence[SourceEdit] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +87,7 @@ async def iter_decisions(
     ledger: Ledger, selection: Selection, after: ChangeKey | None, *, newest_first: bool
 ) -> AsyncIterator[Note]:
     """Yield the selected notes of the decisions that follow a key. Those of one decision are in plan order."""
-    events = await ledger.notes.list_decisions(selection)
+    events = await _list_selected_events(ledger, selection)
     if newest_first:
         events.reverse()
     for batch in batched(events, _DECISIONS_PER_QUERY, strict=False):
@@ -95,6 +99,26 @@ async def iter_decisions(
                 last_shown = None
             if not was_shown and selection.includes_object(note.node_key, note.kind, note.position):
                 yield note
+
+
+async def _list_selected_events(ledger: Ledger, selection: Selection) -> list[DecisionEvent]:
+    """Return the decisions with the selected person and reason, or whose plans have an edit with what they lack."""
+    selected = []
+    incomplete = defaultdict(list)  # By the user and the pattern that an edit must have.
+    for event in await ledger.notes.list_decisions(selection):
+        user = None if event.has_person else selection.actor
+        pattern = None if event.has_reason else selection.reason_pattern
+        if user is None and pattern is None:
+            selected.append(event)
+        else:
+            incomplete[user, pattern].append(event)
+
+    for (user, pattern), events in incomplete.items():
+        edited = await ledger.changes.find_edited_operations({event.plan_checksum for event in events}, user, pattern)
+        for event in events:
+            if operation_ids := edited.get(event.plan_checksum):
+                selected.append(event._replace(operation_ids=frozenset(operation_ids)))
+    return sorted(selected, key=attrgetter("position"))
 
 
 def _is_same_line(key: ChangeKey, other: ChangeKey) -> bool:
@@ -157,10 +181,16 @@ async def _describe_lines(
         claim = ClaimChange.model_validate_json(line.claim) if line.claim else None
         if claim is not None and scope.includes(claim.node):
             subjects += [(line.ordinal, subject) for subject in _iter_claim_subjects(claim)]
+    subjects = [(ordinal, subject) for ordinal, subject in subjects if _has_author(selection, scope.event, subject)]
 
     node_ids = {subject.item.node_id for _, subject in subjects if subject.item.node_id}
     nodes = await read_named_nodes(ledger, binding_id, node_ids)
     return [_build_note(selection, scope, ordinal, subject, nodes) for ordinal, subject in subjects]
+
+
+def _has_author(selection: Selection, event: DecisionEvent, subject: _Subject) -> bool:
+    statements = [(edit.user, edit.message) for edit in subject.source_edits]
+    return selection.includes_change(statements, has_person=event.has_person, has_reason=event.has_reason)
 
 
 def _iter_write_subjects(held: HeldChange) -> Iterator[_Subject]:
@@ -169,7 +199,8 @@ def _iter_write_subjects(held: HeldChange) -> Iterator[_Subject]:
     operation, line = held.operation, held.change.line
     if operation.cascade is not None:
         for removed in omit_derived(operation.cascade):
-            yield _Subject(_Object(removed.id, removed.kind, removed.identity), "kept", "delete")
+            item = _Object(removed.id, removed.kind, removed.identity)
+            yield _Subject(item, "kept", "delete", source_edits=_get_edits_of_delete(line, removed.id))
         return
 
     node_id = operation.destination_id or (line.recreates if line else None)
@@ -178,12 +209,20 @@ def _iter_write_subjects(held: HeldChange) -> Iterator[_Subject]:
     actions.update(dict.fromkeys(held.kept_fields, "kept"))
     if line is None or not actions:  # It is a create, or its plan has no coverage report.
         edit_author = line.edit_authors.get(DELETION) if line else None
-        yield _Subject(item, "kept" if held.keeps_edit else "rejected", operation.action, edit_author=edit_author)
+        action: NoteAction = "kept" if held.keeps_edit else "rejected"
+        edits = line.source_edits if line else []
+        yield _Subject(item, action, operation.action, edit_author=edit_author, source_edits=edits)
         return
     for field, action in actions.items():
         difference = line.differences[field]
         kept_value, rejected_value = mask_value(field, difference.observed), mask_value(field, difference.desired)
-        yield _Subject(item, action, "update", field, kept_value, rejected_value, line.edit_authors.get(field))
+        edits = select_source_edits(line.source_edits, field)
+        yield _Subject(item, action, "update", field, kept_value, rejected_value, line.edit_authors.get(field), edits)
+
+
+def _get_edits_of_delete(line: CoverageLine | None, node_id: str) -> Sequence[SourceEdit]:
+    """Return who has deleted an object of a cascade in the source. One without a list of its own has the root's."""
+    return line.cascade_edits.get(node_id, line.source_edits) if line else ()
 
 
 def _iter_claim_subjects(record: ClaimChange) -> Iterator[_Subject]:
@@ -219,6 +258,7 @@ def _build_note(
         kept_value=subject.kept_value,
         rejected_value=subject.rejected_value,
         edit_author=subject.edit_author,
+        source_edits=list(subject.source_edits),
         principal=decision.principal,
         reason=decision.reason,
         source=scope.event.source,

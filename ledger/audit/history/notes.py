@@ -14,7 +14,7 @@ from pydantic import Field
 
 from ledger.core.models import Position, View
 from ledger.core.principal import Principal, join_principals
-from ledger.plan.coverage import EditAuthor
+from ledger.plan.coverage import EditAuthor, SourceEdit, describe_source_edits
 from ledger.plan.describe import format_pair
 from ledger.store.changes import ChangeKey
 from ledger.store.history import END_OF_LOG
@@ -55,6 +55,10 @@ class Note(View):
     )
     edit_author: EditAuthor | None = Field(
         default=None, description="Who made the manual edit that the plan would have undone, as recorded in the plan."
+    )
+    source_edits: list[SourceEdit] = Field(
+        default_factory=list,
+        description="Who made the rejected change in the source, and with which message, according to its change log.",
     )
     has_returned: bool = Field(
         default=False, description="Whether a later run has found the deleted object again, as after a restore."
@@ -122,15 +126,18 @@ class Note(View):
             ending = ", and has returned since" if self.has_returned else ""
             return f"the object was deleted in Infrahub (author unknown){ending}"
         author = f" ({self.edit_author.describe_statement()})" if self.edit_author else ""
+        statement = describe_source_edits(self.source, self.source_edits)
+        origin = f" ({statement})" if statement else ""
         if self.action == "kept" and self.change == "create":
-            return f"the deletion in Infrahub was kept{author}"
+            alternative = f", instead of the creation{origin}" if origin else ""
+            return f"the deletion in Infrahub was kept{author}{alternative}"
 
-        subject = _SUBJECTS[self.change]
+        subject = _SUBJECTS[self.change] + origin
         if self.has_values:
             kept, rejected = format_pair(self.kept_value, self.rejected_value)
             if self.action == "kept":
-                return f"{kept}{author} was kept, instead of {rejected}"
-            subject = f"the change from {kept} to {rejected}"
+                return f"{kept}{author} was kept, instead of {rejected}{origin}"
+            subject = f"the change from {kept} to {rejected}{origin}"
         if self.action == "lifted":
             return f"the rejection of {subject} was ended"
         return f"{subject} was rejected"

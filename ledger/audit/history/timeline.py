@@ -11,11 +11,12 @@ from dataclasses import replace
 
 from pydantic import Field
 
-from ledger.audit.history.changes import PAGE_SIZE, FieldChange, list_changes
+from ledger.audit.history.changes import PAGE_SIZE, ChangeFilter, FieldChange, list_changes, resolve_filter
 from ledger.audit.history.decisions import iter_decisions
 from ledger.audit.history.found_deletions import iter_found_deletions
 from ledger.audit.history.notes import Note
 from ledger.core.models import Page
+from ledger.database.log import BindingRow
 from ledger.plan.canonical import object_key
 from ledger.store.changes import ChangeKey, Selection
 from ledger.store.history import Node
@@ -64,6 +65,15 @@ async def iter_timeline(ledger: Ledger, selections: Iterable[Selection]) -> Asyn
                 page = []
         if page:
             yield page
+
+
+async def find_runs_by_reason(ledger: Ledger, bindings: Sequence[BindingRow], reason: str) -> set[str]:
+    """Return the IDs of the runs behind the latest ``PAGE_SIZE`` entries with a reason, in each of some bindings."""
+    run_ids: set[str] = set()
+    for selection in await resolve_filter(ledger, bindings, ChangeFilter(reason=reason)):
+        entries = await list_timeline(ledger, selection, limit=PAGE_SIZE, newest_first=True)
+        run_ids.update(entry.run_id for entry in entries)
+    return run_ids
 
 
 def iter_notes(

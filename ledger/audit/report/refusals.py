@@ -1,6 +1,6 @@
 """List the plans and the writes that were refused in a period, for the audit report."""
 
-from collections.abc import Sequence
+from collections.abc import Sequence, Set
 from datetime import datetime
 from typing import NamedTuple
 
@@ -54,10 +54,11 @@ class RefusedWrite(NamedTuple):
     resumption: Signoff | None
 
 
-async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
+async def list_refusals(ledger: Ledger, selection: Selection, noted_positions: Set[int]) -> list[Refusal]:
     """Return the refusals and rejections that match the selected period, source, person and reason, oldest first.
 
-    The objects of a refused plan are not stored, so filters by kind or object are ignored.
+    The objects of a refused plan are not stored, so filters by kind or object are ignored. A rejection at one of the
+    ``noted_positions`` has selected notes, for example by an author in the source, so it is listed too.
 
     Raises:
         TamperingError: An event is malformed, or the tables lack its run.
@@ -75,7 +76,7 @@ async def list_refusals(ledger: Ledger, selection: Selection) -> list[Refusal]:
             run, body = runs[event.run_id], parse_body(event)
             # Who rejected the plan, or tried to resume the run.
             later = [body] if isinstance(body, PlanDecided | PlanRefused) else []
-            if not selection.includes_run(run, later):
+            if event.position not in noted_positions and not selection.includes_run(run, later):
                 continue
             if isinstance(body, PlanRefused):
                 refusals.append(_describe_refusal(event, run, body))

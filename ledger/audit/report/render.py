@@ -320,8 +320,10 @@ async def stream_report(
             previous = writes[-1]
         rows.write(parts.start_of_notes())
         previous_note = None
+        noted_positions: set[int] = set()
         async for notes in _iter_notes(ledger, selection):
             summary.notes.update(note.label for note in notes)
+            noted_positions.update(note.position for note in notes)
             rows.write(await asyncio.to_thread(parts.note_rows, notes, previous_note))
             previous_note = notes[-1]
         await _add_runs(ledger, selection, summary)
@@ -330,7 +332,7 @@ async def stream_report(
         summary.halts = await list_halts(ledger, selection)
         summary.frozen_merges = await list_frozen_merges(ledger, selection)
         summary.refused_writes = await list_refused_writes(ledger, selection)
-        summary.refusals = await list_refusals(ledger, selection)
+        summary.refusals = await list_refusals(ledger, selection, noted_positions)
         summary.losses = await _list_losses(ledger, selection)
         summary.clock_steps = await ledger.events.list_clock_steps(
             selection.binding.id, selection.binding.head_position

@@ -43,7 +43,7 @@ async def test_decision_is_found_by_its_person_and_its_ticket(
     assert net.cli.read(0, "history", "--actor", "grace") == []  # The list of changes has only writes.
     rows = list(csv.DictReader(net.cli.expect(0, "history", "--reason", "CHG-88", "-o", "csv").splitlines()))
     assert [row["name"] for row in rows] == ["sw3", "sw3:1"]
-    assert {(row["action"], row["chooser"], row["choice_reason"]) for row in rows} == {
+    assert {(row["action"], row["committer"], row["reason"]) for row in rows} == {
         ("kept", "grace", "Still racked, CHG-88")
     }
 
