@@ -16,6 +16,10 @@ from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.responses import ResponseCause
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import STALE_CODES, StoppedBeforeStartError
+from ledger.events.commit import PlanCommit
+from ledger.plan.files import require_run_id
+from ledger.plan.manifest import decode_manifest, parse_manifest
+from ledger.plan.read import RawPlanArtifact
 from ledger.store.inbox import RunCommand
 
 RETRY_LATER_ERRORS = (ConfigurationError, UnavailableError)
@@ -97,18 +101,30 @@ def _complete_finding(finding: Finding) -> Finding:
     return finding.model_copy(update=parts)
 
 
+def find_reverted_run(raw: RawPlanArtifact, commit: PlanCommit) -> str | None:
+    """Return the run that a plan undoes. A refused plan is not stored, so only its refusal can say that."""
+    if raw.artifact_digest != commit.artifact_digest:
+        return None
+    try:
+        reverts = parse_manifest(decode_manifest(raw.manifest_bytes)).reverts
+        return None if reverts is None else require_run_id(reverts)
+    except ApplyLedgerError:  # Admission reports what is wrong with the manifest.
+        return None
+
+
 async def record_refusal(
     plans: PlanQueries,
     log: RunLog,
     command: RunCommand,
     findings: Sequence[Finding],
     freshness: Freshness | None = None,
+    reverts: str | None = None,
 ) -> None:
     """Append ``plan.refused``, and close the command in the same transaction."""
     # If this command has already started the run, that event names its actor and reason.
     request = {} if has_started_run(command, log.history) else get_request_fields(command)
     kept, truncation = await _truncate_findings(plans, findings)
-    body = PlanRefused(findings=kept, truncation=truncation, freshness=freshness, **request)
+    body = PlanRefused(findings=kept, truncation=truncation, freshness=freshness, reverts=reverts, **request)
     log.add_event(body)
     await log.finish([command.inbox_id], "refused")
 

@@ -179,7 +179,7 @@ def _copy_from_event(run: Run, loaded: LoadedEvent) -> Changes:
         case RunResumed() as resumed:
             return {"resumed_from": resumed.from_ordinal, "freshness": resumed.freshness or run.freshness}
         case PlanRefused() as refusal:
-            return {"freshness": refusal.freshness or run.freshness}
+            return {"reverts": refusal.reverts or run.reverts, "freshness": refusal.freshness or run.freshness}
         case ApprovalRequested() as request:
             return {"reverts": request.reverts, "planned_changes": loaded.planned_changes}
         case DeliveryStarted() as delivery:

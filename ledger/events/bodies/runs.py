@@ -35,13 +35,19 @@ class PlanCommitted(Body):
 
 
 class PlanRefused(Detailed, ProofFields):
-    """A run, or the rest of it, was refused. ``actor`` and ``reason`` are set if a resume command was refused."""
+    """A run, or the rest of it, was refused.
+
+    Attributes:
+        actor, reason: Set if a resume command was refused.
+        reverts: As in the manifest, if that could be read. Releases up to 1.0.0rc5 did not record it.
+    """
 
     findings: list[Finding]
     truncation: Truncation | None = None
     actor: str | None = None
     reason: str | None = None
     freshness: Freshness | None = None
+    reverts: str | None = Field(default=None, exclude_if=lambda value: value is None)
 
 
 class StartBody(Body, ProofFields):

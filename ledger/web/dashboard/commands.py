@@ -13,8 +13,10 @@ from fastapi import APIRouter, Form, Request
 from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
+from ledger.app.planning.revert_renewal import renew_revert
+from ledger.app.planning.review_pages import PlanReview, ReviewFilter
 from ledger.app.runs.submit import IdempotencyConflictError
-from ledger.core.errors import ApplyLedgerError
+from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.events.commit import Policy
 from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
@@ -24,6 +26,7 @@ from ledger.web.dashboard.stale_forms import refuse_stale_resume
 from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest
 from ledger.web.problems import build_validation_error, get_http_status
 from ledger.web.service import Service, WebService
+from producers.planner.result import Plan
 
 router = APIRouter(dependencies=[CAN_OPERATE], route_class=PageRoute)
 
@@ -73,7 +76,10 @@ class StopForm(BaseModel):
 
 @router.post("/commit", dependencies=[CSRF_CHECK])
 async def commit(request: Request, service: Service, form: Annotated[CommitForm, Form()]) -> Response:
-    """Commit a reviewed plan. Submitting the form again has no effect."""
+    """Commit a reviewed plan. Submitting the form again has no effect.
+
+    A revert that another run has overtaken is planned again. If the new plan differs, its review is shown instead.
+    """
     policy = form.to_policy_fields()
     if form.deliver:  # Otherwise the sync's entry decides.
         policy["deliver"] = form.deliver
@@ -87,6 +93,12 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
             reason=form.reason,
             policy=policy,
         )
+        is_as_planned = body.url is None and body.branch is None and not body.policy.allow_stale
+        context = service.act_as(get_caller(request))
+        if is_as_planned and (renewed := await renew_revert(context, body.run, body.expected_checksum)):
+            if not renewed.is_same:
+                return await _render_renewed_revert(request, service, renewed.plan, form)
+            body = body.model_copy(update={"run": renewed.plan.run, "expected_checksum": renewed.plan.plan_checksum})
         receipt = await service.commit(get_caller(request), body)
     except ApplyLedgerError as exc:
         return render_form(
@@ -100,6 +112,35 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
     if receipt.binding_id is None or receipt.command_id is None:  # It was published to Kafka, and is not stored yet.
         return RedirectResponse(href("/runs", submitted="commit"), status_code=303)
     return _redirect_to_run(receipt.binding_id, receipt.run_id, "commit")
+
+
+async def _render_renewed_revert(request: Request, service: WebService, plan: Plan, form: CommitForm) -> Response:
+    """Show the review of a revert that differs from the submitted one. Its form keeps the reason and the delivery."""
+    query = ReviewFilter()
+    review = await service.reviews.get_saved(plan.run_dir.parent.name, plan.run_id, query)
+    error = ConflictError(
+        "The objects of this revert have changed since your preview.", next_action="review the new plan on this page"
+    )
+    return render_saved_plan(request, review, query, CommitForm(reason=form.reason, deliver=form.deliver), error)
+
+
+def render_saved_plan(
+    request: Request, review: PlanReview, query: ReviewFilter, form: CommitForm, error: ApplyLedgerError | None = None
+) -> Response:
+    """Render the review of a saved plan, with the form that commits it."""
+    plan_fields = {"run": f"{review.source}/{review.run_id}", "expected_checksum": review.plan_checksum}
+    return render_form(
+        request,
+        "review.html",
+        title=f"Review {review.run_id}",
+        current="/runs",
+        error=error,
+        entered=form.model_dump() | plan_fields,
+        review=review,
+        later_revert=None,
+        query=query,
+        offered=[],
+    )
 
 
 @router.get(RUN_PATH + "/resume")

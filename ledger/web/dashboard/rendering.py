@@ -4,6 +4,7 @@ This module also defines the Jinja2 filters, status labels and colours that the 
 """
 
 import json
+import re
 import shlex
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -17,6 +18,7 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
+from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.reports.supply import list_sources
 from ledger.app.tokens import Caller, Permission, redact_tokens
 from ledger.audit.history.changes import label_equal_values
@@ -199,6 +201,9 @@ def is_refresh(request: Request) -> bool:
 # What the templates use
 
 
+_CODE = re.compile(r"`([\w .=-]+)`")
+"""A name or a command in a message. Splitting by it gives the text and the code in turns."""
+
 Tone = Literal["good", "busy", "warn", "bad", "quiet"]
 
 
@@ -329,6 +334,7 @@ def _create_environment() -> Environment:
         "duration": lambda seconds: PLACEHOLDER if seconds is None else format_duration(seconds),
         "local": format_datetime_input,
         "shorten": shorten_text,
+        "split_code": _CODE.split,
         "object_name": format_name,
         "sentence": format_sentence,
         "advice": get_page_advice,
@@ -341,6 +347,7 @@ def _create_environment() -> Environment:
     }
     environment.globals |= {
         "href": href,
+        "parse_revert_filter": RevertFilter.from_options,
         "run_url": build_run_url,
         "object_url": build_object_url,
         "object_key": get_object_key,

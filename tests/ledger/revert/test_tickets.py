@@ -10,17 +10,18 @@ import pytest
 from ledger import Application, Policy
 from ledger.app.destinations import Target
 from ledger.app.reports.drift import check_drift
-from ledger.app.tokens import Role
+from ledger.app.tokens import Role, create_token
 from ledger.core.errors import UsageError
 from ledger.core.principal import SCHEDULER, Principal
 from ledger.core.trigger_reasons import format_trigger_reason, join_reasons
 from ledger.lifecycle.run import Run
 from ledger.store.changes import ChangeQueries
 from ledger.web.dashboard.runs import LISTED_CHANGES
+from tests.support.harness.cli import run_main
 from tests.support.harness.installation import Installation
 from tests.support.servers.logged_source import LoggedServer, serve_sites
 from tests.support.web.api import served
-from tests.support.web.visitors import visitor
+from tests.support.web.visitors import hidden_fields, visitor
 
 pytestmark = pytest.mark.slow
 
@@ -236,3 +237,204 @@ async def test_dashboard_and_api_select_a_ticket(
             assert page.count(">partly undone<") == 1
             assert 'name="only_reason" value="CHG-70"' not in page
     assert read_sites(site) == {"ams": "shut F0", "ber": "shut F0"}
+
+
+# Undoing a ticket with one command
+
+UNDO = ("revert", "--only-reason", "CHG-7")
+
+
+def run_at_terminal(site: Installation, answers: str, *arguments: str):
+    return run_main(arguments, cwd=site.cli.folder, env=site.cli.environment, stdin=answers, terminal=True)
+
+
+async def sync_ticket_twice(site: Installation, netbox: LoggedServer) -> tuple[str, str]:
+    """Return two runs of CHG-7, newest first. The second takes back a value of the first, and sets another."""
+    older = await sync_two_tickets(site, netbox)
+    netbox.edit_site("ben", "CHG-7", AMS, description="old")
+    netbox.edit_site("ben", "CHG-7", BER, description="shut again")
+    return await sync(site), older
+
+
+async def test_ticket_is_undone_in_all_its_runs_and_a_repeat_writes_nothing(site, netbox) -> None:
+    newer, older = await sync_ticket_twice(site, netbox)
+    assert "--yes" in site.cli.expect(64, *UNDO)
+
+    runs = site.cli.read(0, *UNDO, "--yes", "--reason", "CHG-7 was wrong")
+
+    assert [(run["reverts"], run["reason"]) for run in runs] == [(newer, "CHG-7 was wrong"), (older, "CHG-7 was wrong")]
+    assert read_sites(site) == {"ams": "old F1", "ber": "old F0"}
+    assert site.cli.read(0, *UNDO, "--yes") == []
+
+
+async def test_ticket_that_has_created_edited_and_deleted_objects_is_undone_once(site, netbox) -> None:
+    await sync(site)
+    netbox.user, netbox.message = "ben", "CHG-7"
+    [new] = netbox.create("dcim.sites", [{"name": "fra", "description": "new", "facility": "F0"}])
+    netbox.edit_site("ben", "CHG-7", BER, description="retired")
+    await site.sync(deletes_need_approval=False)
+    netbox.edit_site("ben", "CHG-7", new, description="edited")
+    netbox.delete("dcim.sites", {"id": BER})
+    await site.sync(deletes_need_approval=False)
+    assert read_sites(site) == {"ams": "old F0", "fra": "edited F0"}
+
+    site.cli.expect(0, *UNDO, "--yes")
+
+    assert read_sites(site) == {"ams": "old F0", "ber": "old F0"}
+    assert site.cli.read(0, *UNDO, "--yes") == []
+
+
+async def test_declined_revert_stops_the_ticket_and_the_same_command_continues(site, netbox) -> None:
+    newer, older = await sync_ticket_twice(site, netbox)
+
+    first = run_at_terminal(site, "y\nn\n", *UNDO)
+
+    assert first.returncode == 130
+    assert first.stderr.index(newer) < first.stderr.index(older) < first.stderr.index("Apply this revert")
+    assert read_sites(site) == {"ams": "shut F1", "ber": "shut F0"}
+
+    second = run_at_terminal(site, "y\n", *UNDO)
+
+    assert (second.returncode, second.stderr.count("Apply this revert")) == (0, 1)
+    assert read_sites(site) == {"ams": "old F1", "ber": "old F0"}
+
+
+async def test_waiting_revert_stops_the_ticket(site, netbox) -> None:
+    newer, older = await sync_ticket_twice(site, netbox)
+    token = (await create_token(site.context, "grace", Role.APPROVER)).text
+    site.cli.declare('require_approval = "always"')
+
+    [waiting] = site.cli.read(7, *UNDO, "--yes")
+    assert waiting["reverts"] == newer
+    [repeat] = site.cli.read(7, *UNDO, "--yes")
+    assert repeat["duplicate_of"] == waiting["run_id"]
+
+    site.cli.expect(0, "approve", waiting["run_id"], "--reason", "ok", APPLY_LEDGER_APPROVER_TOKEN=token)
+    [following] = site.cli.read(7, *UNDO, "--yes")
+    assert following["reverts"] == older
+
+
+async def test_later_change_by_another_ticket_stays_and_fails_the_command(site, netbox) -> None:
+    newer, _ = await sync_ticket_twice(site, netbox)
+    netbox.edit_site("cleo", "CHG-9", BER, description="by cleo")
+    await sync(site)
+
+    for _ in range(2):
+        assert f"Some changes of run {newer} cannot be undone" in site.cli.expect(1, *UNDO, "--yes")
+        assert read_sites(site) == {"ams": "old F1", "ber": "by cleo F0"}
+
+
+async def test_run_that_was_only_triggered_for_the_ticket_does_not_keep_it_from_being_undone(site, netbox) -> None:
+    await sync_two_tickets(site, netbox)
+    netbox.edit_site("ana", "CHG-70", AMS, facility="F2")
+    only_other_ticket = await sync_for_triggers(site, "CHG-7")
+    netbox.edit_site("ana", "CHG-70", AMS, facility="F3")
+    netbox.edit_site("cleo", "", BER, facility="F4")
+    unclear = await sync_for_triggers(site, "CHG-7")
+
+    output = site.cli.expect(1, *UNDO, "--yes")
+
+    assert only_other_ticket not in output
+    assert f"Some changes of run {unclear} cannot be undone" in output
+    assert read_sites(site) == {"ams": "old F3", "ber": "old F4"}
+
+
+async def test_ticket_can_be_undone_again_after_its_revert_was_reverted(site, netbox) -> None:
+    await sync_two_tickets(site, netbox)
+    [undone] = site.cli.read(0, *UNDO, "--yes")
+    site.cli.expect(0, "revert", undone["run_id"], "--yes")
+
+    site.cli.expect(0, *UNDO, "--yes")
+
+    assert read_sites(site) == {"ams": "old F1", "ber": "old F0"}
+
+
+@pytest.mark.parametrize(
+    ("code", "arguments", "message"),
+    [
+        (64, ["--yes"], "Neither a run nor a ticket"),
+        (64, ["--only-reason", "CHG-7", "--only", "a", "--yes"], "--only needs a run"),
+        (64, ["--only-reason", " ", "--yes"], "printable characters"),
+        (1, ["--only-reason", "CHG-8", "--yes"], "nothing to undo"),
+    ],
+)
+async def test_revert_without_a_run_needs_a_known_ticket(site, code: int, arguments: list[str], message: str) -> None:
+    await sync(site)
+    assert message in site.cli.expect(code, "revert", *arguments)
+
+
+async def test_revert_of_a_run_is_applied_only_after_a_yes_at_a_terminal(site: Installation) -> None:
+    await sync(site)
+    site.write(description="new")
+    run_id = await sync(site)
+
+    assert "next: apply-ledger apply" in site.cli.expect(0, "revert", run_id)
+    assert run_at_terminal(site, "y\n", "revert", run_id, "-o", "json").returncode == 0
+    assert run_at_terminal(site, "n\n", "revert", run_id).returncode == 3
+    assert site.read() == dict.fromkeys("abc", "new")
+
+    assert run_at_terminal(site, "y\n", "revert", run_id).returncode == 0
+    assert site.read() == dict.fromkeys("abc", "old")
+
+
+# Reverts that another run overtakes
+
+
+@pytest.mark.parametrize("is_same_field", [False, True])
+async def test_dashboard_plans_an_overtaken_revert_again(site, netbox, private_dsns, is_same_field: bool) -> None:
+    path = f"/bindings/1/runs/{await sync_two_tickets(site, netbox)}"
+    async with (
+        served(private_dsns, commands=site.context, settings=site.context.settings) as server,
+        visitor(server, Role.OPERATOR) as user,
+    ):
+        planned = await user.send(f"{path}/revert-part", await user.form(path) | {"only_reason": "CHG-7"})
+        form = await user.form(planned.headers["location"]) | {"reason": "undo it"}
+        netbox.edit_site("cleo", "CHG-9", BER, **{"description" if is_same_field else "facility": "F9"})
+        await sync(site)
+
+        response = await user.send("/commit", form)
+
+        assert response.status_code == (409 if is_same_field else 303)
+        if is_same_field:
+            assert "have changed since your preview" in response.text
+            assert "undo it" in response.text
+            response = await user.send("/commit", form | hidden_fields(response.text))
+    run = await site.app.wait(response.headers["location"].partition("?")[0].rpartition("/")[2])
+    assert (run.status, run.reason) == ("applied", "undo it")
+    assert read_sites(site) == {"ams": "old F1", "ber": "F9 F0" if is_same_field else "old F9"}
+
+
+@pytest.mark.parametrize("only", [[], ["ams"]], ids=["whole", "part"])
+async def test_refused_revert_says_how_to_retry_and_does_not_fail_the_sync(site, netbox, private_dsns, only) -> None:
+    run_id = await sync_two_tickets(site, netbox)
+    plan = await site.app.revert(run_id, only=only)
+    netbox.edit_site("cleo", "CHG-9", BER, facility="F9")
+    await sync(site)
+
+    refused = await site.app.apply(plan.run, expected_checksum=None)
+
+    assert refused.status == "refused"
+    status = await site.get_status()
+    assert status.state == "in_sync"
+    assert await (await site.context.get_ledger()).syncs.find_last_failure(status) is None
+    elsewhere = {"APPLY_LEDGER_CACHE_DIR": str(site.cli.folder / "elsewhere")}
+    assert f"next: apply-ledger revert {run_id}" in site.cli.expect(0, "runs", "show", plan.run_id, **elsewhere)
+    async with served(private_dsns) as server, visitor(server, Role.OPERATOR) as user:
+        assert "Next: plan the revert again" in (await user.get(f"/bindings/1/runs/{plan.run_id}")).text
+
+
+async def test_preview_names_its_selection_and_its_fields_in_plain_words(site, netbox, private_dsns) -> None:
+    run_id = await sync_two_tickets(site, netbox)
+    site.cli.declare('require_approval = { fields = { "LocationSite.description" = {} } }')
+    plan = site.cli.read(0, "revert", run_id, "--only", "LocationSite ams")
+    assert "'--only=LocationSite ams'" in site.cli.expect(0, "show", plan["run"], "--verbose")
+
+    async with served(private_dsns, settings=site.context.settings) as server, visitor(server, Role.OPERATOR) as user:
+        preview = (await user.get(f"/plans/{plan['run']}")).text
+        site.cli.expect(7, "apply", plan["run"], "--expected-checksum", plan["plan_checksum"])
+        review = (await user.get(f"/bindings/1/runs/{plan['run_id']}/review")).text
+
+    for page in (preview, review):
+        assert "--only" not in page
+        assert "LocationSite ams" in page
+        assert "`" not in page
