@@ -11,12 +11,12 @@ from ledger.core.errors import ApplyLedgerError, ConfigurationError, Finding, Re
 from ledger.database.errors import StoreError
 from ledger.database.plans import PlanQueries
 from ledger.events.bodies.runs import Freshness, PlanRefused, Truncation
+from ledger.events.commit import PlanCommit
 from ledger.events.envelope import MAX_BODY_BYTES, MAX_DETAIL_BYTES
 from ledger.infrahub.errors import DestinationReadError
 from ledger.infrahub.responses import ResponseCause
 from ledger.plan.canonical import canonical_json_bytes
 from ledger.plan.errors import STALE_CODES, StoppedBeforeStartError
-from ledger.events.commit import PlanCommit
 from ledger.plan.files import require_run_id
 from ledger.plan.manifest import decode_manifest, parse_manifest
 from ledger.plan.read import RawPlanArtifact

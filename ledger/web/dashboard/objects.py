@@ -9,12 +9,12 @@ from starlette.responses import Response
 from ledger.app.lookup import select_bindings_in_use
 from ledger.app.reports.headlines import describe_runs
 from ledger.audit.bounds import parse_bound, resolve_point
-from ledger.audit.history.timeline import find_runs_by_reason
 from ledger.audit.history.components import find_components
 from ledger.audit.history.found_deletions import select_found_deleted
 from ledger.audit.history.lookup import get_node, search_nodes, search_values
 from ledger.audit.history.object_history import get_blame, get_history
 from ledger.audit.history.resumptions import list_resumptions, read_starts
+from ledger.audit.history.timeline import find_runs_by_reason
 from ledger.lifecycle.run import Run
 from ledger.store.changes import LoggedRun
 from ledger.store.ledger import Ledger
