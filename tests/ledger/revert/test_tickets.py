@@ -417,7 +417,7 @@ async def test_refused_revert_says_how_to_retry_and_does_not_fail_the_sync(site,
     status = await site.get_status()
     assert status.state == "in_sync"
     assert await (await site.context.get_ledger()).syncs.find_last_failure(status) is None
-    elsewhere = {"APPLY_LEDGER_CACHE_DIR": str(site.cli.folder / "elsewhere")}
+    elsewhere = {"INFRAHUB_SYNC_CACHE_DIR": str(site.cli.folder / "elsewhere")}
     assert f"next: apply-ledger revert {run_id}" in site.cli.expect(0, "runs", "show", plan.run_id, **elsewhere)
     async with served(private_dsns) as server, visitor(server, Role.OPERATOR) as user:
         assert "Next: plan the revert again" in (await user.get(f"/bindings/1/runs/{plan.run_id}")).text
@@ -425,7 +425,7 @@ async def test_refused_revert_says_how_to_retry_and_does_not_fail_the_sync(site,
 
 async def test_preview_names_its_selection_and_its_fields_in_plain_words(site, netbox, private_dsns) -> None:
     run_id = await sync_two_tickets(site, netbox)
-    site.cli.declare('require_approval = { fields = { "LocationSite.description" = {} } }')
+    site.cli.declare('require_approval = { fields = { "LocationSite.description" = { more_than = 0 } } }')
     plan = site.cli.read(0, "revert", run_id, "--only", "LocationSite ams")
     assert "'--only=LocationSite ams'" in site.cli.expect(0, "show", plan["run"], "--verbose")
 
