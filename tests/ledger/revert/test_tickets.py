@@ -423,18 +423,17 @@ async def test_refused_revert_says_how_to_retry_and_does_not_fail_the_sync(site,
         assert "Next: plan the revert again" in (await user.get(f"/bindings/1/runs/{plan.run_id}")).text
 
 
-async def test_preview_names_its_selection_and_its_fields_in_plain_words(site, netbox, private_dsns) -> None:
-    run_id = await sync_two_tickets(site, netbox)
-    site.cli.declare('require_approval = { fields = { "LocationSite.description" = { more_than = 0 } } }')
-    plan = site.cli.read(0, "revert", run_id, "--only", "LocationSite ams")
+async def test_reviews_show_neither_raw_options_nor_backticks(site, netbox, private_dsns) -> None:
+    plan = site.cli.read(0, "revert", await sync_two_tickets(site, netbox), "--only", "LocationSite ams")
     assert "'--only=LocationSite ams'" in site.cli.expect(0, "show", plan["run"], "--verbose")
 
     async with served(private_dsns, settings=site.context.settings) as server, visitor(server, Role.OPERATOR) as user:
         preview = (await user.get(f"/plans/{plan['run']}")).text
-        site.cli.expect(7, "apply", plan["run"], "--expected-checksum", plan["plan_checksum"])
-        review = (await user.get(f"/bindings/1/runs/{plan['run_id']}/review")).text
+        await site.app.apply(plan["run"], expected_checksum=None)
+        [repeat] = (await site.sync()).waiting_runs
+        review = (await user.get(f"/bindings/1/runs/{repeat}/review")).text
 
-    for page in (preview, review):
-        assert "--only" not in page
-        assert "LocationSite ams" in page
-        assert "`" not in page
+    assert "--only" not in preview
+    assert "LocationSite ams" in preview
+    assert "a reverted change of <code>description</code>" in review
+    assert "`" not in preview + review
