@@ -197,7 +197,7 @@ def _print_rejection(result: RejectionResult, *, is_by_name: bool) -> None:
         _print_names(f"Rejected {format_count(len(result.covered), 'change')} of run {result.run_id}:", result.covered)
     else:
         stderr.print(f"Rejected all changes of run {result.run_id}.")
-    _print_names("No rule protects these fields, so they will still sync:", result.still_synced)
+    _print_names("The rejection does not cover these fields, so they will still sync:", result.still_synced)
 
     # Without a selection, a rejection names changes only in order to leave the doubted renames out.
     if result.covered and not is_by_name:

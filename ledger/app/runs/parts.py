@@ -13,16 +13,15 @@ from consumers.writer.parts import store_split
 from ledger.app.context import Context
 from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.policy import predict_policy
-from ledger.app.runs.selection import DecidedChanges, describe_change, select_for_decision
+from ledger.app.runs.selection import MAX_DECISION_TARGETS, DecidedChanges, describe_change, select_for_decision
 from ledger.app.runs.submit import refuse_if_superseded
-from ledger.core.errors import WiderSelectionError
+from ledger.core.errors import UsageError, WiderSelectionError
 from ledger.core.text import format_count, join_examples
 from ledger.database.log import BindingRow
 from ledger.lifecycle.approval_rules import match_approval_rules
 from ledger.lifecycle.approvals import Approval
 from ledger.lifecycle.field_changes import find_field_changes, get_old_values
 from ledger.lifecycle.field_rules import match_field_rules
-from ledger.lifecycle.held_changes import only_undoes_edits
 from ledger.plan.changes import Change
 from ledger.plan.holds import HOLD_CAUSES, Hold
 from ledger.plan.ids import TargetId
@@ -69,12 +68,18 @@ def find_targets_to_approve(plan: PlanArtifact, selection: DecidedChanges, appro
 
     # A write is never divided, so the edits of others in a selected write count as a further change.
     further_targets = (targets - selected) | selection.shared
+    further_targets |= _find_parts_of_other_tickets(changes, selection, selected)
     decided = [change for change in changes if change.needs_decision]
     further = [change for change in decided if change.target in further_targets]
     if not further:
         return targets
     needed = [change.target for change in decided if change.target in targets]
     is_whole_request = len(needed) == len(decided)
+    if len(needed) > MAX_DECISION_TARGETS and not is_whole_request:
+        raise UsageError(
+            f"The selection needs further changes, and a decision can name at most {MAX_DECISION_TARGETS:,}.",
+            next_action="select fewer changes at a time, or approve the whole request",
+        )
     raise _build_wider_error(approval, further, only=[] if is_whole_request else needed)
 
 
@@ -88,6 +93,24 @@ def _index_deleted_parts(changes: Sequence[Change]) -> dict[TargetId, list[Targe
             if whole in removals:
                 parts[whole].append(removal.target)
     return dict(parts)
+
+
+def _find_parts_of_other_tickets(
+    changes: Sequence[Change], selection: DecidedChanges, with_parts: Set[TargetId]
+) -> set[TargetId]:
+    """Return the removals that go with a selected delete, but that somebody has made under another ticket."""
+    named = selection.targets
+    selected_tickets: set[str] = set()
+    for change in changes:
+        if change.target in named:
+            selected_tickets |= _collect_tickets(change)
+    parts = [change for change in changes if change.target in with_parts and change.target not in named]
+    return {part.target for part in parts if not _collect_tickets(part) <= selected_tickets}
+
+
+def _collect_tickets(change: Change) -> set[str]:
+    edits = change.line.source_edits if change.line else []
+    return {edit.message.strip() for edit in edits} - {""}
 
 
 def _is_indivisible(plan: PlanArtifact, holds: Sequence[Hold]) -> bool:
@@ -153,8 +176,7 @@ async def _apply_stricter_rules(context: Context, row: BindingRow, approval: App
     rule_holds = await _match_rules(context, row, request.source, plan)
     if not rule_holds:
         return approval
-    holds = [*rule_holds, *request.holds]
-    stricter = {"needs_approver": True, "holds": holds, "only_undoes_edits": only_undoes_edits(plan, holds)}
+    stricter = {"needs_approver": True, "holds": [*rule_holds, *request.holds]}
     return approval.model_copy(update={"request": request.model_copy(update=stricter)})
 
 

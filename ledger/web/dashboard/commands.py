@@ -14,7 +14,7 @@ from pydantic import BaseModel, Field, ValidationError
 from starlette.responses import RedirectResponse, Response
 
 from ledger.app.planning.revert_renewal import renew_revert
-from ledger.app.planning.review_pages import PlanReview, ReviewFilter
+from ledger.app.planning.review_pages import PlanReview
 from ledger.app.runs.submit import IdempotencyConflictError
 from ledger.core.errors import ApplyLedgerError, ConflictError
 from ledger.events.commit import Policy
@@ -22,6 +22,7 @@ from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller
 from ledger.web.dashboard.errors import build_page_problem
 from ledger.web.dashboard.rendering import build_run_url, href, render
+from ledger.web.dashboard.review_query import ReviewQuery
 from ledger.web.dashboard.stale_forms import refuse_stale_resume
 from ledger.web.parameters import RUN_PATH, BindingId, CommitRequest, ResumeRequest, RunId, StopRequest
 from ledger.web.problems import build_validation_error, get_http_status
@@ -76,7 +77,7 @@ class StopForm(BaseModel):
 
 @router.post("/commit", dependencies=[CSRF_CHECK])
 async def commit(request: Request, service: Service, form: Annotated[CommitForm, Form()]) -> Response:
-    """Commit a reviewed plan. Submitting the form again has no effect.
+    """Commit a reviewed plan. Submitting the form again writes nothing more.
 
     A revert that another run has overtaken is planned again. If the new plan differs, its review is shown instead.
     """
@@ -116,7 +117,7 @@ async def commit(request: Request, service: Service, form: Annotated[CommitForm,
 
 async def _render_renewed_revert(request: Request, service: WebService, plan: Plan, form: CommitForm) -> Response:
     """Show the review of a revert that differs from the submitted one. Its form keeps the reason and the delivery."""
-    query = ReviewFilter()
+    query = ReviewQuery()
     review = await service.reviews.get_saved(plan.run_dir.parent.name, plan.run_id, query)
     error = ConflictError(
         "The objects of this revert have changed since your preview.", next_action="review the new plan on this page"
@@ -125,7 +126,7 @@ async def _render_renewed_revert(request: Request, service: WebService, plan: Pl
 
 
 def render_saved_plan(
-    request: Request, review: PlanReview, query: ReviewFilter, form: CommitForm, error: ApplyLedgerError | None = None
+    request: Request, review: PlanReview, query: ReviewQuery, form: CommitForm, error: ApplyLedgerError | None = None
 ) -> Response:
     """Render the review of a saved plan, with the form that commits it."""
     plan_fields = {"run": f"{review.source}/{review.run_id}", "expected_checksum": review.plan_checksum}
