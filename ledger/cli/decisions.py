@@ -9,8 +9,8 @@ import typer
 from ledger.app.context import Context
 from ledger.app.lookup import parse_run_id
 from ledger.app.operator_backend import get_operator_backend
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.runs.rejections import RejectionResult, Reopening
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.runs.submit import parse_whole_checksum
 from ledger.cli.apply import ChecksumOption, RunView, WaitOption, wait_and_print
 from ledger.cli.invocation import call_app, call_operator_backend

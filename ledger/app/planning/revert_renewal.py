@@ -12,8 +12,8 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import find_run_directory, list_run_bindings, read_manifest
 from ledger.app.planning.revert import plan_revert
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.producer_backend.local import find_staleness
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.core.errors import ApplyLedgerError
 from ledger.plan.read import PlanArtifact, load_plan_artifact
 from producers.planner.result import Plan

@@ -10,8 +10,8 @@ from typing import NamedTuple
 from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.operator_backend import get_operator_backend
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.producer_backend import get_backend
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.audit.history.changes import ChangeFilter, FieldChange
 from ledger.audit.history.reasons import parse_reason
 from ledger.core.errors import NotFoundError

@@ -11,8 +11,8 @@ from itertools import pairwise
 
 from consumers.writer.parts import store_split
 from ledger.app.context import Context
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.policy import predict_policy
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.runs.selection import MAX_DECISION_TARGETS, DecidedChanges, describe_change, select_for_decision
 from ledger.app.runs.submit import refuse_if_superseded
 from ledger.core.errors import UsageError, WiderSelectionError

@@ -8,8 +8,8 @@ from typing import Literal, NamedTuple, Self
 from pydantic import BaseModel, SecretStr
 
 from ledger.app.destinations import Target
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.runs.decisions import approve_plan, reject_plan, reopen_plan
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.tokens import Caller
 from ledger.core.errors import UsageError, WiderSelectionError
 from ledger.lifecycle.approvals import Approval

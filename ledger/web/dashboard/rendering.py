@@ -18,8 +18,8 @@ from jinja2 import Environment, PackageLoader, StrictUndefined
 from pydantic import BaseModel, ConfigDict, Field, model_validator
 from starlette.responses import HTMLResponse, RedirectResponse, Response
 
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.reports.supply import list_sources
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.tokens import Caller, Permission, redact_tokens
 from ledger.audit.history.changes import label_equal_values
 from ledger.audit.history.claims import label_claim

@@ -8,8 +8,8 @@ from starlette.responses import RedirectResponse, Response
 
 from ledger.app.destinations import Target
 from ledger.app.planning.revert import plan_revert
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.planning.revert_offers import list_offers
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.core.errors import ApplyLedgerError, UsageError
 from ledger.lifecycle.run import Run
 from ledger.web.auth import CAN_OPERATE, CSRF_CHECK, PageRoute, get_caller

@@ -19,8 +19,8 @@ from consumers.writer.run import execute_command
 from consumers.writer.session import WriterSession
 from ledger.app.context import Context
 from ledger.app.destinations import Target
-from ledger.app.planning.revert_filter import RevertFilter
 from ledger.app.runs.decisions import approve_plan
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.settings import Settings
 from ledger.core.errors import ForbiddenError, RefusalError, UsageError
 from ledger.core.principal import Principal

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from consumers.writer.recovery.checks import check_leftover_writes
 from ledger.app.planning.revert import RevertedRun, save_revert_plan
-from ledger.app.planning.revert_filter import RevertFilter
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.core.exit_codes import ExitCode
 from ledger.events.commit import Policy
 from ledger.plan import read_saved_plan
