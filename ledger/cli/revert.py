@@ -15,11 +15,11 @@ from ledger.app.context import Context
 from ledger.app.destinations import Target
 from ledger.app.lookup import get_replan_command
 from ledger.app.operator_backend import get_operator_backend
-from ledger.app.planning.revert_tickets import TicketRun, list_ticket_runs
 from ledger.app.planning.review import review_plan
 from ledger.app.runs.execution import WaitOptions, format_apply_command
 from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.runs.submit import validate_reason
+from ledger.app.ticket_runs import TicketRun, list_ticket_runs
 from ledger.cli.invocation import call_app
 from ledger.cli.options import (
     OBJECT_FORMS,

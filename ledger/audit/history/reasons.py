@@ -7,8 +7,8 @@ delete for CHG-1:
 * If any change of the run has CHG-2 as its own reason, the run is *itemised*, and CHG-2 selects only those changes.
 * Otherwise, CHG-2 selects the changes without a reason of their own. It never selects Ben's delete.
 
-The reasons of triggers and resumptions count like Ana's. An approver has seen each change, so the reason of an approval
-selects Ben's delete too, unless the run is itemised or was submitted with that reason.
+The reason of a trigger counts like Ana's. An approval or a resumption is a decision about changes that are already
+planned, so its reason selects Ben's delete too, unless the run is itemised or was submitted with that reason.
 
 The query ``field_changes`` applies the rule to written fields, and :func:`has_reason_of_run` to attempts to write.
 
@@ -78,6 +78,6 @@ def has_reason_of_run(selection: Selection, run: Run, resumption: Act | None, *,
         return True
     if LoggedRun(run.outcome_binding_id, run.run_id) in selection.itemised_runs:
         return False
-    if selection.includes_reason(run.approval_reason) and not selection.includes_reason(run.reason):
-        return True
-    return not has_own_reason and selection.includes_reason(run.reason, resumption.reason if resumption else None)
+    if selection.includes_reason(run.reason):
+        return not has_own_reason
+    return selection.includes_reason(run.approval_reason, resumption.reason if resumption else None)

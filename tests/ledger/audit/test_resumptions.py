@@ -86,7 +86,7 @@ async def test_filters_select_the_writes_up_to_the_next_persons_resumption(resum
         (ChangeFilter(actor="tom"), [FOURTH]),
         (ChangeFilter(reason="INC-10"), [FOURTH]),
         (ChangeFilter(actor="sam", reason="INC-9"), [SECOND, THIRD]),
-        (ChangeFilter(actor="rhoda", reason="CHG-1"), [SECOND, THIRD]),
+        (ChangeFilter(actor="rhoda", reason="CHG-1"), []),  # The writes have a ticket of their own.
         (ChangeFilter(actor="rhoda", reason="CHG-5"), [SECOND, THIRD]),
         (ChangeFilter(actor="rhoda", reason="INC-10"), []),
     ]:
