@@ -36,6 +36,10 @@ class SourceUnreadableError(PlanningError):
     may_be_oversize: bool = False
 
 
+class SourceUnavailableError(SourceUnreadableError):
+    """The source's server is unreachable, failing or overloaded. A scheduled sync tries again."""
+
+
 class OutdatedFileError(PlanningError):
     """A source file is older than its `max_age`. This is a problem of the sync, which still runs."""
 

@@ -476,10 +476,9 @@ async def open_gateway(
     """
     timeout = timeout or settings.request_timeout
     transport = Transport(settings, timeout=timeout, guard=guard, factory=factory)
-    # A hung server must not stall a run, so the writer does not retry a read that used up its time limit.
-    retry_timeout = math.inf if guard is None else timeout
     try:
-        gateway = InfrahubGateway(settings, transport, retry_timeout=retry_timeout, guard=guard)
+        # A hung server must not stall a run or a pass, so a read that has used up its time limit is not retried.
+        gateway = InfrahubGateway(settings, transport, retry_timeout=timeout, guard=guard)
         if guard is not None:
             gateway.load_sdk()  # A writer must not pause for this once an operation is marked as in flight.
         yield gateway

@@ -113,6 +113,11 @@ class SyncStatus(BaseModel):
         default=None, description="The cron schedule. Null if no worker runs this sync on a schedule."
     )
     next_pass: datetime | None = None
+    retry_at: datetime | None = Field(
+        default=None,
+        description="When a scheduled sync that could not reach a server is tried again, if that is before "
+        "`next_pass`. The retry also waits for the end of a freeze, and while `unreachable_since` is set.",
+    )
     served: bool = Field(
         default=False, description="Whether a worker process has checked this sync's schedule in the last minute."
     )
@@ -124,6 +129,7 @@ class SyncStatus(BaseModel):
         default=(), description="The reasons that those people gave, each after the person's name."
     )
     running: bool = Field(default=False, description="Whether a scheduled sync is currently making a plan.")
+    running_since: datetime | None = Field(default=None, description="When the sync that is `running` started.")
     applying: bool = Field(default=False, description="Whether a run is queued or in progress.")
     paused: bool = False
     paused_by: str | None = Field(

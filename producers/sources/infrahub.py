@@ -17,7 +17,7 @@ from ledger.infrahub.reader import InfrahubReader
 from ledger.plan.canonical import canonical_json_text
 from producers.config.model import EntryTable
 from producers.config.transforms import count_indirect_keys, find_transform_paths
-from producers.errors import SourceUnreadableError
+from producers.errors import SourceUnavailableError, SourceUnreadableError
 from producers.sources.context import InfrahubSourceSettings, SourceContext, find_entry_paths, resolve_path
 
 _Paths = frozenset[tuple[str, ...]]
@@ -151,10 +151,12 @@ class InfrahubSource:
             is_about_route = isinstance(exc, DestinationReadError) and exc.is_about_route
             if is_about_route or isinstance(exc, ConfigurationError):  # Its advice names the setting at fault.
                 advice = exc.next_action
-            raise self._build_error(exc.message, advice) from exc
+            is_outage = isinstance(exc, DestinationReadError) and exc.is_outage
+            raise self._build_error(exc.message, advice, is_outage=is_outage) from exc
 
-    def _build_error(self, reason: str, next_action: str) -> SourceUnreadableError:
-        return SourceUnreadableError(
+    def _build_error(self, reason: str, next_action: str, *, is_outage: bool = False) -> SourceUnreadableError:
+        error_class = SourceUnavailableError if is_outage else SourceUnreadableError
+        return error_class(
             f"Cannot read the source Infrahub at {self.location}: {reason.rstrip('.')}.",
             next_action=next_action,
         )

@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime, timedelta
 
+import asyncpg
 import pytest
 
 from ledger.store.ledger import Ledger
@@ -46,3 +47,33 @@ async def wrong_clock(dsns: Mapping[str, str], days: int) -> AsyncIterator[None]
         yield
         for definition in definitions:
             await admin.execute(definition)
+
+
+class SchedulerClock:
+    """Lets time pass for the scheduler, by moving the times from which it decides into the past."""
+
+    _SHIFT = """
+        with schedules as (
+            update ledger.schedule
+            set next_pass = next_pass - $1::interval, pass_started_at = pass_started_at - $1::interval,
+                lease_expires_at = lease_expires_at - $1::interval
+        ), passes as (
+            update ledger.last_pass
+            set last_error_at = last_error_at - $1::interval, error_since = error_since - $1::interval
+        ), failures as (
+            update ledger.sync_failure set started_at = started_at - $1::interval
+        )
+        update ledger.outage set started_at = started_at - $1::interval
+    """
+
+    def __init__(self, admin: asyncpg.Connection) -> None:
+        self._admin = admin
+
+    async def advance(self, duration: timedelta) -> None:
+        await self._admin.execute(self._SHIFT, duration)
+
+
+@asynccontextmanager
+async def scheduler_clock(dsns: Mapping[str, str]) -> AsyncIterator[SchedulerClock]:
+    async with connection_to(dsns["admin"]) as admin:
+        yield SchedulerClock(admin)
