@@ -20,7 +20,7 @@ from tests.support.servers.postgres import ROLES, PostgresServer
 
 pytestmark = pytest.mark.rules("G8")
 
-STATUS_FUNCTIONS = {"assess_sync", "recount_conflicts", "list_unpruned"}
+STATUS_FUNCTIONS = {"assess_sync", "find_retry_time", "recount_conflicts", "list_unpruned"}
 READER_FUNCTIONS = {"begin_session", "end_session", *STATUS_FUNCTIONS}
 PROJECTION_TABLES = {"projection_cursor", "run", "operation", "node", "node_name", "field_write", "ownership"}
 UNPROTECTED_TABLES = {"schema_migration", "event_kind", "schedule", "last_pass", "receiver", "worker"}
