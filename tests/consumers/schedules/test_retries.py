@@ -7,6 +7,8 @@ from datetime import UTC, datetime, timedelta
 import httpx
 import pytest
 
+from consumers.writer.control import RunControl
+from ledger.app.runs.execution import WaitOptions
 from ledger.app.tokens import Role
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
@@ -16,7 +18,7 @@ from ledger.infrahub.gateway import open_gateway
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.consumers.schedules.test_outages import drop_requests, is_unreachable, running_worker
 from tests.support.harness.cli import CONFIGURATION
-from tests.support.harness.installation import NAME
+from tests.support.harness.installation import NAME, SETTINGS
 from tests.support.harness.notifications import poll, webhook
 from tests.support.ledgers.clock import scheduler_clock
 from tests.support.waiting import until_true
@@ -49,6 +51,13 @@ class RestSource:
 def configure_rest_source(site, attempts=1):
     configuration = CONFIGURATION.replace("name: jsonl\n  settings: {directory: data}", REST_SOURCE % attempts)
     (site.cli.folder / "config.yml").write_text(configuration)
+
+
+@pytest.fixture
+def settings_toml():
+    """Return a schedule that is not due in any test."""
+    month = (datetime.now(UTC).month + 5) % 12 + 1
+    return SETTINGS.replace("@hourly", f"0 0 1 {month} *")
 
 
 @pytest.fixture
@@ -164,12 +173,20 @@ async def test_pass_by_hand_is_not_retried(site, source, clock):
     assert await site.run_due_pass() is None
 
 
-async def test_retry_does_not_repeat_a_run_that_was_stopped_meanwhile(site, source, clock):
+async def test_retry_does_not_repeat_a_run_that_was_stopped_with_ctrl_c(site, source, clock, monkeypatch):
+    ctrl_c = asyncio.Event()
+    create_control = RunControl.__init__
+
+    def interrupt_run(*arguments):
+        ctrl_c.set()
+        create_control(*arguments)
+
     await fail_pass_at_source(site, source)
     source.failure = None
     run_id = (await site.queue()).last_run
-    await site.app.stop(run_id, reason="wrong value")
-    await site.app.wait(run_id)
+    monkeypatch.setattr(RunControl, "__init__", interrupt_run)
+    await site.app.wait(run_id, WaitOptions(stop=ctrl_c))
+    assert not (await site.get_status()).paused
     await clock.advance(HOUR)
 
     assert await site.run_due_pass() is None
