@@ -282,7 +282,6 @@ async def test_outage_of_a_day_costs_few_passes_no_event_and_two_notifications(
             failed_passes += 1
             await poll(site.context)
         await clock.advance(MINUTE)
-    print("FAILED PASSES", server, failed_passes)
     assert 1 <= failed_passes <= max_failed_passes
     assert await count_events(site) == events
 
