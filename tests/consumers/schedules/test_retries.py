@@ -8,6 +8,7 @@ import httpx
 import pytest
 
 from consumers.writer.control import RunControl
+from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
 from ledger.app.runs.execution import WaitOptions
 from ledger.app.tokens import Role
 from ledger.core.binding import DestinationBinding
@@ -112,6 +113,20 @@ async def test_retry_after_an_outage_of_the_source_keeps_its_ticket_through_a_pa
     assert await site.run_due_pass() is None
 
     await control(site, "unpause")
+    status = await site.run_due_pass()
+
+    assert site.read() == {"a": "new"}
+    assert "CHG-77" in (await site.app.get_run(status.last_run)).reason
+
+
+async def test_freeze_delays_a_retry_and_keeps_its_ticket(site, source, clock):
+    await fail_pass_at_source(site, source)
+    source.failure = None
+    await freeze_destination(site.context, reason="INC-1")
+    await clock.advance(HOUR)
+    assert await site.run_due_pass() is None
+
+    await unfreeze_destination(site.context, reason="over")
     status = await site.run_due_pass()
 
     assert site.read() == {"a": "new"}
