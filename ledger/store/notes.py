@@ -5,7 +5,8 @@ at a time.
 """
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
+from datetime import datetime
 from typing import NamedTuple
 
 from ledger.database.connections import Session
@@ -52,10 +53,27 @@ class DecidedLine(NamedTuple):
 
 
 class GoneVersion(NamedTuple):
-    """A version of a node's ownership record that marks the node as deleted in Infrahub."""
+    """A position at which an ownership record or a request marks a node as deleted in Infrahub."""
 
     position: int
     node_id: str
+
+
+class RecreationRequest(NamedTuple):
+    """A request to create an object again that a sync has found deleted in Infrahub.
+
+    Attributes:
+        position, recorded_at: Those of the request's event.
+        node_id: The deleted node.
+        is_withdrawn: Whether a later plan has replaced the request, or has ended its rejection.
+    """
+
+    position: int
+    node_id: str
+    recorded_at: datetime
+    source: str
+    run_id: str
+    is_withdrawn: bool
 
 
 class NoteQueries:
@@ -140,3 +158,16 @@ class NoteQueries:
             limit=limit,
         )
         return sorted((GoneVersion(**row) for row in rows), reverse=newest_first)
+
+    async def list_recreation_requests(
+        self, binding_id: int, node_ids: Collection[str] | None, *, first: int, last: int
+    ) -> list[RecreationRequest]:
+        """Return the requests of a period to recreate some nodes, or any node, by position and then by node id."""
+        rows = await self._session.fetch_all(
+            "recreation_requests",
+            binding_id=binding_id,
+            node_ids=None if node_ids is None else list(node_ids),
+            first=first,
+            last=last,
+        )
+        return [RecreationRequest(**row) for row in rows]

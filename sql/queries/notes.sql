@@ -133,3 +133,34 @@ with selected as not materialized (
 union all
 (select * from selected where :newest_first and (position, node_id) < (:after_position, :after_node_id)
  order by position desc, node_id desc limit :limit);
+
+-- name: recreation_requests
+-- Each object that a request from position :first to :last would create again, because it was deleted in Infrahub.
+-- :node_ids may be null. A request is left out if the object's ownership record already had the deletion.
+select e.position, recreated.node_id, e.recorded_at, a.source, e.run_id,
+       (select coalesce(bool_or(kind in ('plan.superseded', 'rejection.withdrawn'))
+                        or bool_or(kind = 'plan.narrowed') and not bool_or(kind = 'plan.rejected'), false)
+        from ledger.event
+        where (binding_id, run_id) = (e.binding_id, e.run_id) and position <= :last
+          and kind in ('plan.superseded', 'rejection.withdrawn', 'plan.narrowed', 'plan.rejected')) as is_withdrawn
+from ledger.event e
+join ledger.artifact a using (binding_id, run_id)
+cross join lateral (
+    select line::json ->> 'recreates' as node_id from ledger.plan_coverage
+    -- The first condition on the line is that of the index plan_coverage_with_edits.
+    where plan_checksum = a.plan_checksum and strpos(line, '"undone_edits":["') > 0
+      and strpos(line, '"recreates":"') > 0 and operation_id is not null
+    offset 0
+) recreated
+where e.binding_id = :binding_id and e.kind = 'approval.requested' and e.position between :first and :last
+  -- The history describes a finding by its run, which the tables must have.
+  and e.position <= (select position from ledger.projection_cursor where binding_id = :binding_id)
+  and recreated.node_id is not null
+  and (:node_ids::text[] is null or recreated.node_id in (select unnest(:node_ids)))
+  and not exists (
+      select from ledger.ownership o
+      where (o.binding_id, o.node_id) = (e.binding_id, recreated.node_id)
+        and o.from_position < e.position and (o.to_position is null or o.to_position > e.position)
+        and o.baseline_overrides ->> 'is_gone' = 'true'
+      offset 0)
+order by e.position, recreated.node_id collate "C";

@@ -2,15 +2,23 @@
 
 An index has every version of an ownership record that marks its object as deleted. Not each of them is a finding,
 because the mark stays when a later run changes the record. :mod:`ledger.audit.history.found_values` tells them apart.
+If a request has asked about a deletion earlier, that request is the finding instead (see ``requested_deletions``).
 """
 
 from collections import defaultdict
 from collections.abc import AsyncIterator, Iterable, Sequence
+from itertools import batched
 
 from ledger.audit.history.changes import load_runs
 from ledger.audit.history.claims import read_named_nodes
-from ledger.audit.history.found_values import FoundDeletion, read_found_values
+from ledger.audit.history.found_values import FoundDeletion
 from ledger.audit.history.notes import Note
+from ledger.audit.history.requested_deletions import (
+    RequestsByNode,
+    find_requested_deletions,
+    read_deletions,
+    read_requests,
+)
 from ledger.lifecycle.run import Run
 from ledger.store.changes import ChangeKey, LoggedRun, Selection
 from ledger.store.history import END_OF_LOG, Node
@@ -23,16 +31,42 @@ VERSIONS_PER_QUERY = 200
 async def iter_found_deletions(
     ledger: Ledger, selection: Selection, after: ChangeKey | None, *, newest_first: bool
 ) -> AsyncIterator[Note]:
-    """Yield the selected found deletions that follow a key. A person or a reason selects them by the finding run."""
+    """Yield the selected findings of applied runs that follow a key. A person or a reason selects them by their run."""
     last = _find_last_shown(after, newest_first=newest_first)
+    requests = None
     while versions := await ledger.notes.list_gone_versions(
         selection, last, VERSIONS_PER_QUERY, newest_first=newest_first
     ):
-        for note in await _describe_versions(ledger, selection, versions):
+        if requests is None:  # Most pages have no finding, and need not read the requests.
+            requests = await read_requests(ledger, selection.binding.id, selection.node_keys)
+        for note in await _describe_versions(ledger, selection, versions, requests):
             yield note
         if len(versions) < VERSIONS_PER_QUERY:
             return
         last = versions[-1]
+
+
+async def iter_requested_deletions(
+    ledger: Ledger, selection: Selection, after: ChangeKey | None, *, newest_first: bool
+) -> AsyncIterator[Note]:
+    """Yield the selected findings of requests, like :func:`iter_found_deletions`."""
+    binding_id = selection.binding.id
+    last = _find_last_shown(after, newest_first=newest_first)
+    candidates = []
+    for request in await ledger.notes.list_recreation_requests(
+        binding_id, selection.node_keys, first=selection.after + 1, last=selection.until
+    ):
+        candidate = GoneVersion(request.position, request.node_id)
+        follows_last = candidate < last if newest_first else candidate > last
+        if follows_last:
+            candidates.append(candidate)
+    if not candidates:
+        return
+
+    requests = await read_requests(ledger, binding_id, selection.node_keys)
+    for batch in batched(sorted(candidates, reverse=newest_first), VERSIONS_PER_QUERY, strict=False):
+        for note in await _describe_versions(ledger, selection, batch, requests):
+            yield note
 
 
 def _find_last_shown(after: ChangeKey | None, *, newest_first: bool) -> GoneVersion:
@@ -43,12 +77,14 @@ def _find_last_shown(after: ChangeKey | None, *, newest_first: bool) -> GoneVers
     return GoneVersion(after.position, after.node_key if is_finding else "")
 
 
-async def _describe_versions(ledger: Ledger, selection: Selection, versions: Sequence[GoneVersion]) -> list[Note]:
+async def _describe_versions(
+    ledger: Ledger, selection: Selection, versions: Sequence[GoneVersion], requests: RequestsByNode
+) -> list[Note]:
     binding_id = selection.binding.id
     node_ids = {version.node_id for version in versions}
     deletions = {}
-    for node_id, history in (await read_found_values(ledger, binding_id, node_ids)).items():
-        for found in history.deletions:
+    for node_id, of_node in (await read_deletions(ledger, binding_id, node_ids, requests)).items():
+        for found in of_node:
             deletions[GoneVersion(found.position, node_id)] = found
     runs = await load_runs(ledger, {LoggedRun(found.log_binding_id, found.run_id) for found in deletions.values()})
     nodes = await read_named_nodes(ledger, binding_id, node_ids)
@@ -96,4 +132,6 @@ async def select_found_deleted(ledger: Ledger, nodes: Iterable[Node]) -> set[tup
         for key, owned in (await ledger.ownership.read_at(binding_id, END_OF_LOG, keys)).items():
             if owned.is_gone:
                 deleted.add((binding_id, key))
+        for key in await find_requested_deletions(ledger, binding_id, keys):
+            deleted.add((binding_id, key))
     return deleted

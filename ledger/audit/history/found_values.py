@@ -83,10 +83,10 @@ class FoundDeletion(View):
     """A run's finding that Infrahub no longer had an object. The ledger does not know who deleted the object."""
 
     position: Position = Field(
-        description="The log position at the end of the run that found the object deleted. If the run was merged from "
-        "another branch, this is the position of the merge event."
+        description="The log position at the end of the run that found the object deleted, or of its request to create "
+        "the object again. If the run was merged from another branch, this is the position of the merge event."
     )
-    recorded_at: datetime = Field(description="The end time of that run. The object was deleted at some earlier time.")
+    recorded_at: datetime = Field(description="The time of that event. The object was deleted at some earlier time.")
     source: str
     run_id: str
     log_binding_id: int = Field(description="The ID of the destination whose event log records that run.")

@@ -34,7 +34,7 @@ _SUBJECTS: dict[DecidedChange | None, str] = {
 class Note(View):
     """A rejection, a reopening or a found deletion, as it concerns one object or one field. Nothing was written."""
 
-    time: datetime = Field(description="When the decision was recorded, or when the run that found the deletion ended.")
+    time: datetime = Field(description="When the decision or the found deletion was recorded.")
     action: NoteAction = Field(
         description="`kept` is a rejection that keeps an object or a manual edit, and `rejected` is any other. "
         "`lifted` cancels either. `found_deleted` means that a run found the object deleted in Infrahub."
@@ -78,8 +78,8 @@ class Note(View):
     url: str
     branch: str
     position: Position = Field(
-        description="The log position of the decision, or of the end of the run that found the deletion. If that run "
-        "was merged from another branch, this is the position of the merge event."
+        description="The log position of the decision, or of the request or the end of the run that found the "
+        "deletion. If that run was merged from another branch, this is the position of the merge event."
     )
     ordinal: int | None = Field(
         default=None, description="The place of the change in the rejected plan. Null for a found deletion."

@@ -29,6 +29,7 @@ from ledger.audit.history.found_values import FoundDeletion, FoundValue, read_fo
 from ledger.audit.history.keeps import KeepDecision
 from ledger.audit.history.links import ReverseWrite, list_link_changes
 from ledger.audit.history.notes import Note
+from ledger.audit.history.requested_deletions import find_requested_deletions
 from ledger.audit.history.resumptions import find_resumption, read_starts
 from ledger.audit.history.signoff import Signoff
 from ledger.audit.history.state import ObjectState, get_state
@@ -456,6 +457,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
     nodes = await _read_claimed_nodes_at(ledger, node, owned, at)
     unconfirmed = await describe_unconfirmed(ledger, node.binding_id, {node.key: owned}, nodes, at)
     names = await read_node_names(ledger, node.binding_id, [node.key], at)
+    requested = {} if state.is_deleted else await find_requested_deletions(ledger, node.binding_id, [node.key], at)
     blame = Blame(
         node=names.rename_node(node),
         fields=await _add_claims(ledger, node, owned, fields, nodes, at),
@@ -463,7 +465,7 @@ async def get_blame(ledger: Ledger, node: Node, *, at: int | None = None) -> Bla
         claimed_by=owned.claimants,
         enriched_by=_list_enriching_sources(owned),
         deletion=entries.get(state.deletion.order) if state.deletion else None,
-        found_deletion=state.found_deletion,
+        found_deletion=requested.get(node.key, state.found_deletion),
         recorded_delete=entries.get(Order(state.recorded_delete)) if state.recorded_delete else None,
     )
     return await _add_kept_edits(ledger, blame, at)

@@ -13,7 +13,7 @@ from pydantic import Field
 
 from ledger.audit.history.changes import PAGE_SIZE, ChangeFilter, FieldChange, list_changes, resolve_filter
 from ledger.audit.history.decisions import iter_decisions
-from ledger.audit.history.found_deletions import iter_found_deletions
+from ledger.audit.history.found_deletions import iter_found_deletions, iter_requested_deletions
 from ledger.audit.history.notes import Note
 from ledger.core.models import Page
 from ledger.database.log import BindingRow
@@ -81,7 +81,9 @@ def iter_notes(
 ) -> AsyncIterator[Note]:
     """Yield the selected notes that follow a key. The selection must not reach beyond that key."""
     decisions = iter_decisions(ledger, selection, after, newest_first=newest_first)
-    deletions = iter_found_deletions(ledger, selection, after, newest_first=newest_first)
+    recorded = iter_found_deletions(ledger, selection, after, newest_first=newest_first)
+    requested = iter_requested_deletions(ledger, selection, after, newest_first=newest_first)
+    deletions = _merge(recorded, requested, newest_first=newest_first)
     return _merge(decisions, deletions, newest_first=newest_first)
 
 

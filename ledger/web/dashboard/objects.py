@@ -13,6 +13,7 @@ from ledger.audit.history.components import find_components
 from ledger.audit.history.found_deletions import select_found_deleted
 from ledger.audit.history.lookup import get_node, search_nodes, search_values
 from ledger.audit.history.object_history import get_blame, get_history
+from ledger.audit.history.requested_deletions import find_waiting_request
 from ledger.audit.history.resumptions import list_resumptions, read_starts
 from ledger.audit.history.timeline import find_runs_by_reason
 from ledger.lifecycle.run import Run
@@ -117,6 +118,7 @@ async def show_object(
         bound = parse_bound(query.at, option="'at'", upper=True)
         position = await resolve_point(ledger, await service.get_binding_row(binding_id), bound)
         shown_at = await ledger.events.get_recorded_at(binding_id, position) if isinstance(bound, int) else bound
+    blame = await get_blame(ledger, node, at=position)
     return render(
         request,
         "object.html",
@@ -124,7 +126,8 @@ async def show_object(
         current="/objects",
         node=node,
         address=await ledger.servers.find_address(node.url),
-        blame=await get_blame(ledger, node, at=position),
+        blame=blame,
+        waiting_request=await find_waiting_request(ledger, binding_id, node.key) if blame.found_deletion else None,
         history=await get_history(ledger, node, before=query.before, limit=ENTRIES_PER_PAGE),
         component_count=len(await find_components(ledger, binding_id, [node.key])),
         query=query,

@@ -12,7 +12,7 @@ from ledger.plan.ids import TargetId
 from ledger.plan.saved import read_saved_plan
 from tests.support.harness.lab import Inventory, Lab
 from tests.support.harness.lab_audit import read_states
-from tests.support.harness.network import Network, cli, net
+from tests.support.harness.network import Network, cli, get_request, net
 from tests.support.web.api import served
 from tests.support.web.visitors import visitor
 
@@ -126,6 +126,60 @@ async def test_deletion_that_a_person_keeps_is_found(net: Network) -> None:
     assert printed.count("This object was deleted in Infrahub") == 1
     assert "Kept by" in printed
     assert "sw3" not in net.read()
+
+
+async def list_findings(net: Network, node_id: str) -> list[tuple[str, bool]]:
+    [history] = await net.app.history(node_id)
+    return [(found.run_id, found.has_returned) for found in history.found_deletions]
+
+
+async def test_deletion_is_shown_while_its_request_waits(net: Network, private_dsns: dict[str, str]) -> None:
+    net.config["on_drift"] = "hold"
+    node_id = net.find("spare")
+    net.cli.sandbox.store.delete(node_id, branch="main")
+
+    request = get_request(await net.sync())
+
+    assert await list_findings(net, node_id) == [(request, False)]
+    assert "was deleted in Infrahub" in net.cli.expect(0, "history", node_id)
+    [blame] = await net.app.blame(node_id)
+    assert blame.found_deletion.run_id == request
+    async with served(private_dsns) as site, visitor(site, Role.AUDITOR) as user:
+        assert "found deleted" in (await user.get("/search?q=spare")).text
+        assert f'href="/bindings/1/runs/{request}/review"' in (await user.get(f"/bindings/1/objects/{node_id}")).text
+
+
+@pytest.mark.parametrize("answer", ["approve", "reject"])
+async def test_deletion_is_shown_once_after_its_request_is_repeated_and_answered(net: Network, answer: str) -> None:
+    net.config["on_drift"] = "hold"
+    node_id = net.find("sw3:1")
+    net.cli.sandbox.store.delete(node_id, branch="main")
+    first = get_request(await net.sync())
+    net.rows["sw3:1"]["device"] = "sw4"
+    repeated = await net.sync()
+    assert get_request(repeated) != first
+    assert await list_findings(net, node_id) == [(first, False)]
+
+    await getattr(net, answer)(repeated)
+    await net.sync()
+
+    assert await list_findings(net, node_id) == [(first, False)]
+    assert net.cli.run("history", "-o", "csv").stdout.count('"found_deleted"') == 1
+
+
+async def test_object_that_a_restore_brings_back_while_its_request_waits_exists_again(net: Network) -> None:
+    net.config["on_drift"] = "hold"
+    store, node_id = net.cli.sandbox.store, net.find("spare")
+    backup = store.back_up()
+    store.delete(node_id, branch="main")
+    request = get_request(await net.sync())
+
+    store.restore(backup)
+    await net.sync()
+
+    assert await list_findings(net, node_id) == [(request, True)]
+    [blame] = await net.app.blame(node_id)
+    assert blame.found_deletion is None
 
 
 @pytest.mark.long
