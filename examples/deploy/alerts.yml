@@ -109,6 +109,13 @@ groups:
           summary: "{{ $labels.url }} [{{ $labels.branch }}] has been frozen for 3 days."
           description: "`apply-ledger status` says who froze it and why. End the freeze, or silence this until it ends."
 
+      - alert: ApplyLedgerKeptEditOld
+        expr: max by (url, branch) (apply_ledger_oldest_kept_edit_age_seconds) > 14 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: A manual edit in {{ $labels.url }} [{{ $labels.branch }}] was kept over 14 days ago.
+          description: Its source still has another value. `apply-ledger drift` lists what is left to enter there.
+
       # The commands from before a freeze get their half hour after it.
       - alert: ApplyLedgerCommandsWaiting
         expr: >-

@@ -177,6 +177,10 @@ class SyncStatus(BaseModel):
     kept_edits: int = Field(
         default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
     )
+    oldest_kept_edit_at: datetime | None = Field(
+        default=None,
+        description="When the oldest of the `kept_edits` was kept. Null if a person has kept none of them.",
+    )
     kept_objects: int = Field(
         default=0,
         description="The number of objects that have left the source, but that a person chose to keep. The "

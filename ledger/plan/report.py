@@ -8,6 +8,7 @@ root cause are reported together as one problem.
 
 import shlex
 from collections.abc import Iterable
+from datetime import datetime
 from typing import Any, Literal
 
 from pydantic import BaseModel, ConfigDict, Field
@@ -172,6 +173,10 @@ class Omissions(BaseModel):
     )
     kept_edits: int = Field(
         default=0, description="The number of manual edits that are kept, because of `on_drift` or a person's decision."
+    )
+    oldest_kept_edit_at: datetime | None = Field(
+        default=None,
+        description="When the oldest of the `kept_edits` was kept. Null if a person has kept none of them.",
     )
     edited_objects: tuple[EditedObject, ...] = Field(
         default=(),

@@ -28,6 +28,18 @@ tests:
         eval_time: 73h
         exp_samples: [{labels: '{alertname="ApplyLedgerFreezeForgotten"}', value: 1}]
 
+  - name: A kept edit is reported after 14 days, once for all workers, and until its source agrees
+    interval: 1m
+    input_series:  # The edit is 14 days old after 10 minutes.
+      - {series: 'apply_ledger_oldest_kept_edit_age_seconds{url="u", branch="main", instance="a"}', values: 1209000+60x20 0x10}
+      - {series: 'apply_ledger_oldest_kept_edit_age_seconds{url="u", branch="main", instance="b"}', values: 1209000+60x20 0x10}
+    promql_expr_test:
+      - {expr: 'ALERTS{url="u"}', eval_time: 9m, exp_samples: []}
+      - expr: count by (alertname) (ALERTS{url="u", alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{labels: '{alertname="ApplyLedgerKeptEditOld"}', value: 1}]
+      - {expr: 'ALERTS{url="u"}', eval_time: 25m, exp_samples: []}
+
   - name: A refused value is a warning and not critical
     interval: 1m
     input_series:

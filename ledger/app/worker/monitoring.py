@@ -11,6 +11,7 @@ reports the same values, and the code that applies plans does not need to track 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Literal, get_args
 
 import structlog
@@ -26,7 +27,7 @@ from ledger.core.cancellation import wait_unless_stopped
 from ledger.core.errors import ApplyLedgerError, UnavailableError
 from ledger.lifecycle.proposals import BRANCH_PREFIX
 from ledger.lifecycle.run import STORED_STATUSES
-from ledger.lifecycle.sync_status import SyncState
+from ledger.lifecycle.sync_status import SyncState, SyncStatus
 from ledger.store.ledger import Ledger
 from ledger.store.runs import COUNTED_OUTCOMES, RunFilter, RunTotals
 from ledger.store.workers import BindingState
@@ -129,6 +130,12 @@ METRICS = {
         "Position of the last event published to all Kafka topics. Reported only if events are published to Kafka.",
     ),
     "open_conflicts": MetricType("gauge", _BINDING, "Values on which a source disagrees with the field's owner."),
+    "oldest_kept_edit_age_seconds": MetricType(
+        "gauge",
+        _BINDING,
+        "Time since a person kept the oldest manual edit that still differed from its source in the last pass, or 0."
+        " Edits that only `on_drift` keeps do not count.",
+    ),
     "sync_state": MetricType(
         "gauge", (*_BINDING, "sync", "state"), "1 if the sync is in the state given by the `state` label."
     ),
@@ -316,6 +323,7 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
     syncs = [sync for sync in await ledger.syncs.list_all() if sync.schedule or sync.last_check]
     run_ids = [run_id for sync in syncs for run_id in sync.last_pass_runs]
     runs = await ledger.runs.list_all(RunFilter(run_ids=run_ids), limit=None) if run_ids else []
+    _add_kept_edit_ages(scrape, syncs)
     for sync in syncs:
         labels = (sync.url, sync.branch, sync.name)
         if sync.schedule or not sync.is_document:  # Nobody expects another pass of a document that was applied by hand.
@@ -336,6 +344,20 @@ async def _add_syncs(scrape: _Scrape, ledger: Ledger) -> None:
             own_runs = [run for run in runs if run.binding_id == sync.binding_id and run.run_id in sync.last_pass_runs]
             for result in _PASS_RESULTS:
                 scrape.add("sync_last_changes", sum(getattr(run, result) for run in own_runs), *labels, result)
+
+
+def _add_kept_edit_ages(scrape: _Scrape, syncs: Sequence[SyncStatus]) -> None:
+    now = datetime.now(UTC)
+    ages: dict[tuple[str, str], float] = {}
+    for sync in syncs:
+        # No later pass would notice that a document which was applied by hand has caught up with an edit.
+        is_repeated = bool(sync.schedule) or not sync.is_document
+        kept_at = sync.oldest_kept_edit_at if is_repeated else None
+        age = (now - kept_at).total_seconds() if kept_at else 0
+        labels = (sync.url, sync.branch)
+        ages[labels] = max(age, ages.get(labels, 0))
+    for labels, age in ages.items():
+        scrape.add("oldest_kept_edit_age_seconds", age, *labels)
 
 
 async def _add_conflicts(scrape: _Scrape, ledger: Ledger, states: Sequence[BindingState]) -> None:
