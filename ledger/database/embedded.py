@@ -45,6 +45,7 @@ DATABASE = "apply_ledger"
 SUPERUSER = "postgres"
 _ROLES = {"writer": "ledger_writer", "reader": "ledger_reader"}
 _ACCOUNT_NAME = "apply-ledger"
+_ACCOUNT_LOCK = Path("/run/apply-ledger-account.lock")
 _PORT = 5432
 _SETTINGS_FILE = "apply-ledger.conf"
 _MAX_LOG_BYTES = 8 * 1024 * 1024
@@ -444,9 +445,8 @@ def get_server_account() -> SystemAccount:
     if os.geteuid() != 0:
         return SystemAccount(os.geteuid(), os.getegid())
     if _find_account() is None:
-        options = ["--system", "--user-group", "--no-create-home", "--shell=/usr/sbin/nologin"]
-        with suppress(FileNotFoundError):
-            subprocess.run(["/usr/sbin/useradd", *options, _ACCOUNT_NAME], check=False, capture_output=True)
+        with suppress(OSError):  # The error below says what to do.
+            _create_account()
     account = _find_account()
     if account is None:
         raise StoreError(
@@ -454,6 +454,14 @@ def get_server_account() -> SystemAccount:
             next_action=f"create it with `useradd --system --user-group {_ACCOUNT_NAME}`, or run as an ordinary user",
         )
     return account
+
+
+def _create_account() -> None:
+    # Two concurrent calls of useradd can both succeed. The second then gives the account another ID.
+    with filelock.FileLock(_ACCOUNT_LOCK, timeout=60, mode=0o600):
+        if _find_account() is None:
+            options = ["--system", "--user-group", "--no-create-home", "--shell=/usr/sbin/nologin"]
+            subprocess.run(["/usr/sbin/useradd", *options, _ACCOUNT_NAME], check=False, capture_output=True)
 
 
 def _find_account() -> SystemAccount | None:

@@ -251,14 +251,22 @@ async def _recording_refusal(syncs: SyncQueries, commit: PlanCommit) -> AsyncIte
 async def refuse_if_superseded(runs: RunQueries, binding_id: int, run_id: str) -> None:
     """Raise ``CommandRefusedError`` with the name of a run's successor, if it has one."""
     run = await runs.get(binding_id, run_id)
-    if run is not None and run.successor is not None:
-        raise CommandRefusedError(
-            f"Run {run_id} is already superseded by run {run.successor}.",
-            checked=f"the state of run {run_id}",
-            expected="a run that can still start",
-            found="superseded",
-            next_action=f"review the newer run with `apply-ledger show {run.successor}`",
-        ).with_page_advice("review the newer run")
+    if run is None or run.successor is None:
+        return
+    successor = await runs.get(binding_id, run.successor)
+    if successor is not None and successor.state is RunState.WAITING:
+        page_advice = "review the newer run"
+        next_action = f"{page_advice} with `apply-ledger show {run.successor}`"
+    else:
+        page_advice = "nothing is left to decide, because the newer run does not wait for a decision"
+        next_action = f"{page_advice}; `apply-ledger show {run.successor}` lists its changes"
+    raise CommandRefusedError(
+        f"Run {run_id} is already superseded by run {run.successor}.",
+        checked=f"the state of run {run_id}",
+        expected="a run that can still start",
+        found="superseded",
+        next_action=next_action,
+    ).with_page_advice(page_advice)
 
 
 def validate_reason(context: Context, reason: str) -> None:

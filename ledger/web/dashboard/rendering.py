@@ -53,14 +53,17 @@ SearchText = Annotated[str, Field(max_length=200, pattern=r"^[^\x00]*$")]
 
 
 class PageQuery(BaseModel):
-    """Base class of a page's query parameters. Unknown ones are rejected, and empty form fields are ignored."""
+    """Base class of a page's query parameters. Unknown ones are rejected, so that a misspelt filter is noticed.
+
+    Empty form fields are ignored, and so are the ``utm_`` parameters that mail programs add to links.
+    """
 
     model_config = ConfigDict(extra="forbid")
 
     @model_validator(mode="before")
     @classmethod
-    def _drop_blanks(cls, values: Mapping[str, Any]) -> dict[str, Any]:
-        return {name: value for name, value in values.items() if value != ""}
+    def _drop_ignored(cls, values: Mapping[str, Any]) -> dict[str, Any]:
+        return {name: value for name, value in values.items() if value != "" and not name.startswith("utm_")}
 
 
 @dataclass(frozen=True, slots=True)

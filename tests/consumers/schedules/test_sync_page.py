@@ -206,7 +206,7 @@ async def test_lists_omit_an_applied_run_that_wrote_nothing(site: Installation, 
 
     table = site.cli.expect(0, "runs", "--limit", "2")
     assert [run.run_id in table for run in (last, empty, first)] == [True, False, True]
-    assert "not showing 1 applied run that wrote nothing" in table
+    assert "not showing 1 run that wrote nothing" in table
     assert "--limit shows more" in site.cli.expect(0, "runs", "--limit", "1")
     assert len(site.cli.read(0, "runs")) == 3
 

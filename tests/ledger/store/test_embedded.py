@@ -8,7 +8,9 @@ import signal
 import stat
 import subprocess
 import tempfile
+import threading
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from pathlib import Path
 
@@ -200,6 +202,29 @@ def test_failed_creation_leaves_no_cluster(folder: Path) -> None:
     with pytest.raises(StoreError, match="No space left"):
         Cluster(folder, binaries=binaries).create("password")
     assert [path.name for path in folder.iterdir()] == ["bin"]
+
+
+def test_two_new_installations_of_root_create_one_account(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    accounts, lookers = [], set()
+    both_have_looked = threading.Barrier(2, timeout=60)
+
+    def find_account() -> SystemAccount | None:
+        account = accounts[-1] if accounts else None
+        if threading.get_ident() not in lookers:
+            lookers.add(threading.get_ident())
+            both_have_looked.wait()
+        return account
+
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(subprocess, "run", lambda *_, **__: accounts.append(SystemAccount(900 + len(accounts), 900)))
+    monkeypatch.setattr("ledger.database.embedded._find_account", find_account)
+    monkeypatch.setattr("ledger.database.embedded._ACCOUNT_LOCK", tmp_path / "account.lock", raising=False)
+
+    with ThreadPoolExecutor(2) as pool:
+        futures = [pool.submit(get_server_account) for _ in range(2)]
+
+    assert [future.result() for future in futures] == [SystemAccount(900, 900)] * 2
+    assert len(accounts) == 1
 
 
 def test_socket_folder_must_be_private_and_no_link(folder: Path) -> None:
