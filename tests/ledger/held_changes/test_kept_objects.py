@@ -676,7 +676,7 @@ async def test_reject_names_the_undecided_objects_and_reopen_names_all_that_it_f
 async def test_dashboard_names_the_undecided_objects_and_what_reopening_frees(
     net: Network, token: SecretStr, private_dsns: dict[str, str]
 ) -> None:
-    net.delete("sw1", "sw2", "spare", hold=False)
+    net.delete("sw1", "sw2", "c1", "spare", hold=False)
     run = await net.app.get_run(get_request(await net.sync()))
     path = f"/bindings/{run.binding_id}/runs/{run.run_id}/review"
     tokens = {Role.APPROVER: token.get_secret_value()}
