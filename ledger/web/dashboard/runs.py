@@ -16,7 +16,6 @@ from ledger.app.reports.bindings import describe_binding
 from ledger.app.reports.headlines import describe_runs
 from ledger.app.tokens import Caller, Permission
 from ledger.events.loaded import parse_body
-from ledger.events.run_state import RunState
 from ledger.lifecycle.run import STORED_STATUSES, OutcomeName, Run, RunStatus, format_policy
 from ledger.lifecycle.sync_status import SyncStatus
 from ledger.store.runs import OperationFilter, RunFilter
@@ -146,24 +145,12 @@ async def show_run(
         links_to_offers=links_to_offers,
         reverts=reverts,
         coming_sync=await _find_coming_sync(service, caller, run),
-        later_request=await _find_later_request(service, run),
     )
-
-
-async def _find_later_request(service: WebService, run: Run) -> Run | None:
-    """Return the newest waiting request that the source has made since a run that needs a new plan."""
-    if not run.needs_new_plan or run.is_replaced or run.reverts:
-        return None
-    waiting = RunFilter(binding_id=run.binding_id, source=run.source, states=(RunState.WAITING,))
-    for request in await service.ledger.runs.list_all(waiting, limit=RUNS_PER_PAGE):
-        if request.committed_position > (run.ended_position or run.committed_position) and not request.reverts:
-            return request
-    return None
 
 
 async def _find_coming_sync(service: WebService, caller: Caller, run: Run) -> SyncStatus | None:
     """Return the sync with which a worker will replace a run that needs a new plan. No sync repeats a revert."""
-    if not run.needs_new_plan or run.is_replaced or run.successor or run.reverts:
+    if not run.needs_new_plan or run.is_replaced or run.reverts:
         return None
     for sync in await service.list_syncs(caller):
         if (sync.binding_id, sync.source) == (run.binding_id, run.source) and sync.served and not sync.paused:

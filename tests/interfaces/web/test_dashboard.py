@@ -278,6 +278,7 @@ async def test_stale_run_announces_the_sync_of_a_worker_unless_that_is_paused(wr
     assert "Next: a sync is coming" in page
     assert "Next sync: due now" in page
     assert "apply-ledger plan" not in page
+    assert "create a new plan" not in page
 
     await schedules.control("nightly", "pause", reason="CHG-1")
     assert "Next: create a new plan" in await _read(writable.server, "/bindings/1/runs/run-stale")

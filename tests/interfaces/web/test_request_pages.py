@@ -1,16 +1,13 @@
 """What the pages say about a request after it has become stale, or was rejected or reopened."""
 
-from contextlib import suppress
-
 import pytest
 
 from ledger import Application
 from ledger.app.context import Context
 from ledger.app.settings import load_settings
 from ledger.app.tokens import Role
-from ledger.core.errors import ApplyLedgerError
 from tests.support.harness.cli import CommandLine
-from tests.support.harness.network import Network, cli_with_device_in_port_key, get_request
+from tests.support.harness.network import Network, cli_with_device_in_port_key
 from tests.support.web.api import served
 from tests.support.web.network import approver, net, request_deletes, strip_tags
 from tests.support.web.visitors import Visitor, visitor
@@ -71,24 +68,6 @@ async def test_delete_whose_row_has_returned_asks_for_nothing(net: Network, appr
     assert "Nothing is left to decide" in response.text
     assert run_id not in await read(approver, "/runs")
     assert run_id in await read(approver, "/runs?state=superseded")
-
-
-async def test_stale_overwrite_leads_to_the_request_that_has_followed(net: Network, approver: Visitor) -> None:
-    net.config["on_drift"] = "hold"
-    net.rows["sw1"]["note"] = "planned"
-    await net.sync()
-    net.edit("sw1", note="typed")
-    stale = await net.sync()
-    net.edit("sw1", note="typed again")
-    with suppress(ApplyLedgerError):
-        await net.approve(stale)
-    current = get_request(await net.sync())
-
-    page = (await approver.get(f"/bindings/1/runs/{get_request(stale)}")).text
-
-    assert f"/runs/{current}/review" in page
-    assert "apply-ledger plan" not in page
-    assert "create a new plan" not in page
 
 
 async def test_request_says_that_a_rule_has_counted_other_requests(context: Context, cli: CommandLine) -> None:
