@@ -10,12 +10,16 @@ import pytest
 from consumers.writer.control import RunControl
 from ledger.app.admin.freezes import freeze_destination, unfreeze_destination
 from ledger.app.runs.execution import WaitOptions
+from ledger.app.sync.schedules import record_failure
 from ledger.app.tokens import Role
 from ledger.core.binding import DestinationBinding
 from ledger.core.errors import ApplyLedgerError
 from ledger.core.principal import Principal
 from ledger.events.run_state import RunState
+from ledger.infrahub.errors import DestinationUnavailableError
 from ledger.infrahub.gateway import open_gateway
+from ledger.lifecycle.sync_status import SyncTarget
+from producers.errors import PlanRefusedError, SourceUnavailableError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.consumers.schedules.test_outages import drop_requests, is_unreachable, running_worker
 from tests.support.harness.cli import CONFIGURATION
@@ -180,12 +184,59 @@ async def test_refusal_by_the_source_is_not_retried(site, source, clock):
 async def test_pass_by_hand_is_not_retried(site, source, clock):
     await site.sync()
     await run_triggered_pass(site)
-    source.failure = 503
-    with pytest.raises(ApplyLedgerError):
-        await site.app.sync(site.cli.folder / "config.yml")
+    await fail_by_hand(site, source, 503)
     await clock.advance(HOUR)
 
     assert await site.run_due_pass() is None
+
+
+async def fail_by_hand(site, source, status):
+    source.failure = status
+    with pytest.raises(ApplyLedgerError):
+        await site.app.sync(site.cli.folder / "config.yml")
+
+
+async def test_outage_in_a_pass_by_hand_does_not_retry_a_refused_scheduled_pass(site, source, clock):
+    await site.sync()
+    source.failure = 401
+    await run_triggered_pass(site)
+    await fail_by_hand(site, source, 503)
+    await clock.advance(HOUR)
+
+    assert await site.run_due_pass() is None
+
+
+async def test_refused_pass_by_hand_does_not_cancel_a_retry(site, source, clock):
+    await fail_pass_at_source(site, source)
+    await fail_by_hand(site, source, 401)
+    source.failure = None
+    await clock.advance(HOUR)
+
+    assert (await site.run_due_pass()).state == "in_sync"
+
+
+async def test_earlier_failures_of_another_kind_do_not_lengthen_the_first_delay(site, source):
+    await site.sync()
+    source.failure = 401
+    for _ in range(3):
+        await run_triggered_pass(site)
+    source.failure = 503
+
+    status = await run_triggered_pass(site)
+
+    assert status.retry_at - status.last_check < MINUTE
+
+
+async def test_infrahub_is_unreachable_also_if_the_source_fails_in_the_same_read(site):
+    status = await site.sync()
+    findings = []
+    for error_class in (SourceUnavailableError, DestinationUnavailableError):
+        findings += error_class("No answer.", next_action="wait").findings
+    error = PlanRefusedError("Both reads failed.", findings=findings, next_action="wait")
+
+    await record_failure(site.context, SyncTarget(status.source, status.url, status.branch), error)
+
+    assert await is_unreachable(site)
 
 
 async def test_retry_does_not_repeat_a_run_that_was_stopped_with_ctrl_c(site, source, clock, monkeypatch):
