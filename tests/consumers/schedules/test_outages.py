@@ -1,17 +1,14 @@
 """While Infrahub cannot be reached, the status, the pages and the queued run say so."""
 
-import asyncio
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 
 import pytest
 
-from ledger.app.context import Context
 from ledger.app.tokens import Role
-from ledger.app.worker.service import ServiceOptions, run_service
 from ledger.infrahub.errors import DestinationUnavailableError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
 from tests.support.harness.installation import NAME, Installation
+from tests.support.harness.outages import drop_requests, is_unreachable, running_worker
 from tests.support.ledgers.store import connection_to
 from tests.support.waiting import until_true
 from tests.support.web.api import Served, served
@@ -26,32 +23,11 @@ async def server(site: Installation, private_dsns: dict[str, str]) -> AsyncItera
         yield running
 
 
-@asynccontextmanager
-async def running_worker(site: Installation) -> AsyncIterator[None]:
-    """Run a worker that shares nothing but the database with the readers of the status."""
-    stop = asyncio.Event()
-    async with Context.open(site.context.settings) as context:
-        worker = asyncio.create_task(run_service(context, ServiceOptions(schedules=False), stop))
-        try:
-            yield
-        finally:
-            stop.set()
-            await worker
-
-
-def drop_requests(site: Installation) -> None:
-    site.cli.sandbox.faults.add(FaultRule(answer=FaultAnswer.DROP, operation="any", count=None))
-
-
 async def queue_run(site: Installation) -> str:
     """Sync, and leave a later change in the queue."""
     await site.sync()
     site.write(description="new")
     return (await site.queue()).last_run
-
-
-async def is_unreachable(site: Installation) -> bool:
-    return (await site.get_status()).unreachable_since is not None
 
 
 @pytest.mark.long

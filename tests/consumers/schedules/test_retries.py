@@ -21,10 +21,10 @@ from ledger.infrahub.gateway import open_gateway
 from ledger.lifecycle.sync_status import SyncTarget
 from producers.errors import PlanRefusedError, SourceUnavailableError
 from scripts.servers.sandbox.faults import FaultAnswer, FaultRule
-from tests.consumers.schedules.test_outages import drop_requests, is_unreachable, running_worker
 from tests.support.harness.cli import CONFIGURATION
 from tests.support.harness.installation import NAME, SETTINGS
 from tests.support.harness.notifications import poll, webhook
+from tests.support.harness.outages import drop_requests, is_unreachable, running_worker
 from tests.support.ledgers.clock import scheduler_clock
 from tests.support.waiting import until_true
 from tests.support.web.api import served

@@ -29,7 +29,8 @@ KINDS_BY_QUERY: dict[str, AbstractSet[str]] = {
     "approval_events": START_KINDS | APPROVAL_KINDS | {"plan.refused"},
 }
 STATES_BY_QUERY: dict[str, AbstractSet[str]] = {
-    "notable_runs": {state for state in RUN_STATES if state.is_unapproved or state.is_complete},
+    # A refused revert does not determine the status of a sync.
+    "notable_runs": {state for state in RUN_STATES if state.is_unapproved or state.is_complete} | {RunState.REFUSED},
     "final_runs": set(RunState) - {RunState.OPEN, RunState.WAITING, RunState.STOPPED},
 }
 
