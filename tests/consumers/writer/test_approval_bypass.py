@@ -15,6 +15,7 @@ from consumers.writer.settings import WriterSettings
 from consumers.writer.writer import BindingWriter
 from ledger.app.context import Context
 from ledger.app.runs.decisions import approve_plan, reject_plan
+from ledger.app.runs.revert_filter import RevertFilter
 from ledger.app.runs.submit import send_commit
 from ledger.app.settings import Settings
 from ledger.app.tokens import Role, generate_token, hash_token, revoke_token
@@ -147,11 +148,11 @@ async def test_resume_starts_no_waiting_or_rejected_plan(site: Site) -> None:
         await site.resume(by="grace")
     with pytest.raises(errors.CommandRefusedError, match="is not rejected"):
         await site.decide(commit, "lifted")
-    for state in ("rejected", "lifted"):
+    for state, word in (("rejected", "rejected"), ("lifted", "reopened")):
         await site.decide(commit, state)
         with pytest.raises(errors.CommandRefusedError):
             await site.resume()
-        with pytest.raises(errors.CommandRefusedError, match=f"already {state}"):
+        with pytest.raises(errors.CommandRefusedError, match=f"already {word}"):
             await site.decide(commit)
         await site.ledger.inbox.submit_commit(1, commit)
         await site.assert_unwritten("plan.rejected")
@@ -183,7 +184,7 @@ async def test_nobody_approves_the_remainder_of_what_they_resumed(site: Site, na
     await site.resume(by="grace")
     await site.assert_unwritten()
     context = site.build_context(approver_token=site.token)
-    remainder = str((await reject_plan(context, "run", reason="no", only=["a"])).remainder)
+    remainder = str((await reject_plan(context, "run", reason="no", where=RevertFilter(only=("a",)))).remainder)
     for token in (site.token, await site.create_token("mallory")):
         with pytest.raises(errors.DecisionForbiddenError, match="own commit"):
             await approve_plan(context, remainder, reason="ok", token=SecretStr(token))
