@@ -87,9 +87,15 @@ on conflict do nothing;
 select min(position) from ledger.event where binding_id = $1 and run_id = $2 and kind = 'run.started';
 
 -- name: fold_deleted_since_commit
+-- A part of a request is committed later, but has the claims of the first request, which its own request names.
+with first_run as (
+    select coalesce(min(body::json ->> 'narrows'), :run_id) as run_id from ledger.event
+    where binding_id = :binding_id and run_id = :run_id and kind = 'approval.requested'
+)
 select node_id from ledger.node
 where binding_id = :binding_id and node_id = any(:node_ids::text[]) and deleted_position < :before
-  and deleted_position > (select min(position) from ledger.event where binding_id = :binding_id and run_id = :run_id);
+  and deleted_position > (
+      select min(position) from ledger.event where binding_id = :binding_id and run_id = (select run_id from first_run));
 
 -- name: fold_read_freshness
 -- The result of the freshness check with which run $2 last started or resumed before position $3.
