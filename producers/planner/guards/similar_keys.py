@@ -19,7 +19,7 @@ Nobody is asked if the source has told the two objects apart:
 import math
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from functools import cache, cached_property
+from functools import cached_property
 from typing import NamedTuple
 
 from ledger.core.text import format_sources, join_examples
@@ -121,7 +121,7 @@ class _KindSearch:
         self._mentions = mentions
         self._format = RowKeys(context, kind)
         # Thousands of switches can have the same two port names, and one comparison reads the parents of both.
-        self._share_parent = cache(self._compare_parents)
+        self._share_parent: dict[tuple[Key, Key], bool] = {}
         self._new_keys: dict[Row, Key] = {}
         for row in rows:
             key, node = self._format.read_row(matches, row), matches.get_node(row)
@@ -226,11 +226,10 @@ class _KindSearch:
             return False
         name, _ = _split_key(pair.key)
         other_name, _ = _split_key(pair.other.key)
-        return self._share_parent(name, other_name)
-
-    def _compare_parents(self, name: Key, other_name: Key) -> bool:
-        """Return whether Infrahub has both names under one parent."""
-        return not self._parents_by_name[name].isdisjoint(self._parents_by_name[other_name])
+        names = name, other_name
+        if names not in self._share_parent:
+            self._share_parent[names] = not self._parents_by_name[name].isdisjoint(self._parents_by_name[other_name])
+        return self._share_parent[names]
 
     @cached_property
     def _parents_by_name(self) -> defaultdict[Key, set[Key]]:
