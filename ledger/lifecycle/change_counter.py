@@ -42,7 +42,7 @@ class _NewValue(NamedTuple):
     text: str
 
 
-class _Object(NamedTuple):
+class _TitleSubject(NamedTuple):
     """An object that a title may name."""
 
     kind: str
@@ -76,9 +76,9 @@ class ChangeCounter:
         self._writes: Counter[str] = Counter()  # By action, without cascades.
         self._operations: dict[str, list[PlannedOperation]] = defaultdict(list)  # By action, while there are few.
         self._explained_operations: set[str | None] = set()
-        self._edited: list[_Object] = []
-        self._recreated: list[_Object] = []
-        self._released: list[_Object] = []
+        self._edited: list[_TitleSubject] = []
+        self._recreated: list[_TitleSubject] = []
+        self._released: list[_TitleSubject] = []
         self._renames: list[_Rename] = []
         self._matches: list[str] = []
 
@@ -135,9 +135,9 @@ class ChangeCounter:
     def _add_edits(self, line: CoverageLine, edits: Sequence[str]) -> None:
         self._totals["edits"] += len(edits)
         if DELETION in edits:
-            self._recreated.append(_Object(line.kind, line.identity))
+            self._recreated.append(_TitleSubject(line.kind, line.identity))
         elif edits:
-            self._edited.append(_Object(line.kind, line.identity))
+            self._edited.append(_TitleSubject(line.kind, line.identity))
 
     def _add_rename(self, line: CoverageLine) -> list[str]:
         """Count a write if it is a suspected rename, and return the identifiers that it changes in that case."""
@@ -164,7 +164,7 @@ class ChangeCounter:
             self._unstated.update(claim.loss.fields)
             if not claim.loss.fields:
                 self._totals["released"] += 1
-                self._released.append(_Object(claim.kind, claim.loss.identity))
+                self._released.append(_TitleSubject(claim.kind, claim.loss.identity))
 
     def build(self, claims: int = 0) -> PlannedChanges:
         """Return the result, given the number of all changed claims."""
@@ -200,7 +200,7 @@ class ChangeCounter:
             devices=_shorten_lists(devices),
         )
 
-    def _collect_objects(self) -> dict[str, list[_Object]]:
+    def _collect_objects(self) -> dict[str, list[_TitleSubject]]:
         """Return the objects of each effect, unless they were too many to keep."""
         objects = {"edits": self._edited, "recreated": self._recreated, "released": self._released}
         for action in ("create", "update", "delete"):
@@ -209,10 +209,10 @@ class ChangeCounter:
             objects[action] = []
             for operation in self._operations[action]:
                 if operation.operation_id not in self._explained_operations:
-                    objects[action].append(_Object(operation.kind, operation.identity))
+                    objects[action].append(_TitleSubject(operation.kind, operation.identity))
         return objects
 
-    def _choose_names(self, objects: Mapping[str, Sequence[_Object]]) -> dict[str, list[str]]:
+    def _choose_names(self, objects: Mapping[str, Sequence[_TitleSubject]]) -> dict[str, list[str]]:
         names = {}
         for effect, items in objects.items():
             if effect != "delete" and 0 < len(items) <= MAX_NAMED_OBJECTS:
@@ -232,7 +232,7 @@ class ChangeCounter:
         return names
 
 
-def _name_devices(objects: Iterable[_Object]) -> list[str]:
+def _name_devices(objects: Iterable[_TitleSubject]) -> list[str]:
     """Return the names of the devices that some objects are on, if each is on one and the devices are few."""
     names = set()
     for item in objects:
@@ -245,12 +245,12 @@ def _name_devices(objects: Iterable[_Object]) -> list[str]:
     return sorted(names)
 
 
-def _find_device(item: _Object) -> _Object | None:
+def _find_device(item: _TitleSubject) -> _TitleSubject | None:
     """Return the device that an object is, or that its name includes."""
     if is_device(item.kind):
         return item
     for value in item.identity.values():
-        if is_reference(value) and (device := _find_device(_Object(value["peer_kind"], value["identity"]))):
+        if is_reference(value) and (device := _find_device(_TitleSubject(value["peer_kind"], value["identity"]))):
             return device
     return None
 
@@ -264,7 +264,11 @@ def _format_rename(old: Mapping[str, Any], new: Mapping[str, Any]) -> str:
 def _shorten_lists(lists: Mapping[str, Sequence[str]]) -> dict[str, list[str]]:
     """Return the lists that have names, with the names shortened for one title."""
     short_names = shorten_names(name for names in lists.values() for name in names)
-    return {effect: [short_names[name] for name in names] for effect, names in lists.items() if names}
+    short_lists = {}
+    for effect, names in lists.items():
+        if names:
+            short_lists[effect] = [short_names[name] for name in names]
+    return short_lists
 
 
 def _select_named_deletes(deletes: Sequence[PlannedOperation]) -> list[PlannedOperation]:

@@ -21,7 +21,7 @@ from ledger.plan.saved import Resource
 from ledger.review.changes import split_numbers
 
 
-class _Origin(NamedTuple):
+class _Attribution(NamedTuple):
     """What the changes of one group have in common."""
 
     tickets: tuple[str, ...]
@@ -33,7 +33,7 @@ class _Origin(NamedTuple):
 class TicketGroup:
     """The changes that have the same tickets, in review order."""
 
-    origin: _Origin
+    origin: _Attribution
     authors: set[str] = field(default_factory=set)
     members: list[Resource] = field(default_factory=list)
     targets: list[TargetId] = field(default_factory=list)
@@ -65,7 +65,7 @@ class TicketGroup:
 def group_by_ticket(resources: Sequence[Resource]) -> list[TicketGroup]:
     """Return the groups of the resources that need a decision. Those with a ticket come first."""
     changes = {resource.target: resource for resource in resources if resource.target is not None}
-    groups: dict[_Origin, TicketGroup] = {}
+    groups: dict[_Attribution, TicketGroup] = {}
     for resource in changes.values():
         edits_by_field = _list_edits_by_field(_find_edited(resource, changes))
         origin = _build_origin(edits_by_field)
@@ -93,7 +93,7 @@ def _list_edits_by_field(resource: Resource) -> list[list[SourceEdit]]:
     return [select_source_edits(edits, name) for name in resource.change.observed]
 
 
-def _build_origin(edits_by_field: Sequence[Sequence[SourceEdit]]) -> _Origin:
+def _build_origin(edits_by_field: Sequence[Sequence[SourceEdit]]) -> _Attribution:
     tickets, authors_without_ticket = set(), set()
     for edits in edits_by_field:
         for edit in edits:
@@ -101,7 +101,7 @@ def _build_origin(edits_by_field: Sequence[Sequence[SourceEdit]]) -> _Origin:
                 tickets.add(ticket)
             else:
                 authors_without_ticket.add(edit.user)
-    return _Origin(tuple(sorted(tickets)), tuple(sorted(authors_without_ticket)), not all(edits_by_field))
+    return _Attribution(tuple(sorted(tickets)), tuple(sorted(authors_without_ticket)), not all(edits_by_field))
 
 
 def _list_targets(members: Sequence[Resource]) -> list[TargetId]:

@@ -166,9 +166,10 @@ def _build_wider_error(approval: Approval, further: Sequence[Change], only: Sequ
 
 
 async def _apply_stricter_rules(context: Context, row: BindingRow, approval: Approval, plan: PlanArtifact) -> Approval:
-    """Return a request for a confirmation as one for an approver, if the whole of it has come under a rule since.
+    """Return the request, changed to need an approver if a rule that was added since now covers it.
 
-    Admission would find that out for the whole request, but would measure each part by itself.
+    The request may have needed only a confirmation. The writer would notice the new rule, but would measure each part
+    by itself, so that small parts could pass it.
     """
     request = approval.request
     if request.needs_approver:
